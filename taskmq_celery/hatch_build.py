@@ -20,7 +20,7 @@ TOP = SHIM.parent
 PACKAGES = (
     TOP / "taskmq_core" / "src" / "_taskmq_first_use.py",
     TOP / "taskmq_core" / "src" / "_taskmq_late_binding.py",
-    TOP / "taskmq_core" / "src" / "_taskmq_releases",
+    TOP / "taskmq_core" / "src" / "taskmq.base.celery.releases",
     TOP / "taskmq_core" / "src" / "_taskmq_signatures.py",
     TOP / "taskmq_core" / "src" / "taskmq",
     SHIM / "src" / "taskmq_celery",

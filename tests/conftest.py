@@ -28,7 +28,7 @@ from tests.loggers import loggers_kept
 from tests.real_celery import CELERY_5_7, NoCelery, celery_folder
 from tests.services import MissingProgram, find_program
 
-from taskmq.client import adoption
+from taskmq.tasks import adoption
 
 pytest_plugins = [
     "tests.durations",

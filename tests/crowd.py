@@ -6,7 +6,7 @@ from unittest import mock
 
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.support import group_commit
+from taskmq.base.threads import group_commit
 
 
 def crowd(calls, filler, hold, release):

@@ -21,7 +21,7 @@ SHIM = (
     "tests/end_to_end/test_main_job.py::test_a_celery_program[redis]",
     *QUICK,
 )
-VALUES = ("tests/engine/values/test_values.py", "-k", "arrives_as_it_was_sent")
+VALUES = ("tests/engine/codec/test_values.py", "-k", "arrives_as_it_was_sent")
 # Only the environments of older Pythons have Django 5 and django-celery-beat.
 DJANGO_5 = (
     "tests/shim/cli/test_beat_leader.py::test_django_celery_beat_survives_a_killed_leader",

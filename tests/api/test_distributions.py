@@ -89,7 +89,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Wheel]:
             {
                 "_taskmq_first_use.py",
                 "_taskmq_late_binding.py",
-                "_taskmq_releases",
+                "taskmq.base.celery.releases",
                 "_taskmq_signatures.py",
                 "taskmq",
             },
@@ -99,7 +99,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Wheel]:
             {
                 "_taskmq_first_use.py",
                 "_taskmq_late_binding.py",
-                "_taskmq_releases",
+                "taskmq.base.celery.releases",
                 "_taskmq_signatures.py",
                 "celery",
                 "taskmq",
@@ -111,7 +111,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Wheel]:
             {
                 "_taskmq_first_use.py",
                 "_taskmq_late_binding.py",
-                "_taskmq_releases",
+                "taskmq.base.celery.releases",
                 "_taskmq_signatures.py",
                 "celery",
                 "taskmq",

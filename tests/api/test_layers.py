@@ -23,7 +23,7 @@ PLANTED = [
     ("adapters", "taskmq/planted.py", "from taskmq.transports import memory"),
     ("adapters", "taskmq_celery/planted.py", "import taskmq.transports.sqlite"),
     ("frontend", "celery/_bridge/planted.py", "import taskmq.worker"),
-    ("frontend", "taskmq_celery/planted.py", "import taskmq.client.binding"),
+    ("frontend", "taskmq_celery/planted.py", "import taskmq.tasks.binding"),
     ("frontend", "taskmq/compat/planted.py", "import taskmq.app"),
     ("engine-alone", "taskmq/planted.py", "import celery.states"),
     ("engine-alone", "taskmq/planted.py", "from kombu import Queue"),
@@ -34,7 +34,7 @@ PLANTED = [
     ("no-pickle", "taskmq/planted.py", "from marshal import loads"),
     ("engine-layers", "taskmq/errors.py", "import taskmq.config"),
     ("engine-layers", "taskmq/config.py", "import taskmq.app"),
-    ("engine-layers", "taskmq/context.py", "import taskmq.worker"),
+    ("engine-layers", "taskmq/tasks/context.py", "import taskmq.worker"),
     ("engine-layers", "taskmq/app.py", "import taskmq.pools"),
     ("engine-layers", "taskmq/worker/planted.py", "import taskmq.cli"),
     ("engine-layers", "taskmq/planted.py", "# a module without a layer"),
@@ -123,13 +123,13 @@ def imports_at_run_time(package: str, name: str) -> bool:
 def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> None:
     adapters_and_edges = (
         "taskmq.cli.web",
-        "taskmq.encryption.cipher",
+        "taskmq.transports.encryption.cipher",
         "taskmq.integrations",
-        "taskmq.model.progress_schema",
+        "taskmq.transport.documents.progress_schema",
         "taskmq.observability",
         "taskmq.steps.queries.django",
         "taskmq.steps.queries.sqlalchemy",
-        "taskmq.support.start_method",
+        "taskmq.base.celery.start_method",
         "taskmq.testing.pytest_plugin",
         "taskmq.transactions.django",
         "taskmq.transactions.django_connections",
@@ -140,10 +140,10 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
         "taskmq.web",
     )
     assert third_party_imports("taskmq", outside=adapters_and_edges) <= {
-        "_taskmq_first_use",
-        "_taskmq_late_binding",
-        "_taskmq_releases",
-        "_taskmq_signatures",
+        "taskmq.base.first_use",
+        "taskmq.base.late_binding",
+        "taskmq.base.celery.releases",
+        "taskmq.base.introspection.signatures",
         "msgspec",
         *NEW_STDLIB,
     }
@@ -202,10 +202,10 @@ def test_a_package_imports_only_what_its_distribution_requires(
     package: str, distribution: str
 ) -> None:
     ours = {
-        "_taskmq_first_use",
-        "_taskmq_late_binding",
-        "_taskmq_releases",
-        "_taskmq_signatures",
+        "taskmq.base.first_use",
+        "taskmq.base.late_binding",
+        "taskmq.base.celery.releases",
+        "taskmq.base.introspection.signatures",
         "celery",
         "taskmq",
         "taskmq_celery",
@@ -242,7 +242,8 @@ def test_a_module_with_a_leading_underscore_is_imported_by_its_own_package_only(
 
 
 def test_no_module_reads_annotations_directly():
-    """Python 3.14 evaluates them then, and may raise. Use `_taskmq_signatures.annotations_of`."""
+    """Python 3.14 evaluates them then, and may raise. Use
+    `taskmq.base.introspection.signatures.annotations_of`."""
     sources = {path: path.read_text() for path in TOP.glob("taskmq_*/src/**/*.py")}
     reads = [
         f"{path}:{node.lineno}"

@@ -19,7 +19,7 @@ MODULES = {
     "taskmq_celery/redis_private.py": ("redis",),
     "taskmq_celery/gevent_private.py": ("gevent",),
     "taskmq_celery/gcs_private.py": (),  # the development environment has no Google SDK
-    "taskmq/support/django_private.py": ("django",),
+    "taskmq/base/drivers/django_private.py": ("django",),
     "taskmq/steps/queries/sqlalchemy.py": ("sqlalchemy",),
     "taskmq/transactions/openings.py": ("psycopg2",),
     "taskmq/transactions/statement_hooks.py": ("psycopg", "asyncpg", "aiosqlite"),

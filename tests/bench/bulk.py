@@ -25,10 +25,10 @@ from tests.bench.stores import Place, a_store
 
 from taskmq.admin.control import revoke_where
 from taskmq.admin.finished_jobs import purge_finished
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.errors import TransportError
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Fair, Limit, Unique
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Fair, Limit, Unique
 from taskmq.plugins import open_transport
 from taskmq.records import Failure, JobFilter
 from taskmq.transport import Ack, DeadLetter, Reservation, Transport

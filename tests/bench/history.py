@@ -16,10 +16,10 @@ from unittest import mock
 from starlette.testclient import TestClient
 
 from taskmq import App, Config
-from taskmq.history.documents import KIND, Header, encode
-from taskmq.history.figures import ErrorGroup, Figures, Histogram
-from taskmq.history.periods import TIERS
-from taskmq.model.documents import DocumentChange
+from taskmq.admin.history.documents import KIND, Header, encode
+from taskmq.admin.history.figures import ErrorGroup, Figures, Histogram
+from taskmq.admin.history.periods import TIERS
+from taskmq.jobs.documents import DocumentChange
 from taskmq.web import create_app
 from taskmq.worker import Worker
 from taskmq.worker.monitoring.history import HistoryRecorder

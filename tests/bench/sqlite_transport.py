@@ -19,10 +19,10 @@ from pathlib import Path
 
 import msgspec
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Ack, Delivery, Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url
 

@@ -14,8 +14,8 @@ from playwright.sync_api import expect
 from tests.launcher import Process
 from tests.waiting import PATIENCE
 
-from taskmq.history.figures import ErrorGroup, Figures
-from taskmq.history.writer import HistoryWriter
+from taskmq.admin.history.figures import ErrorGroup, Figures
+from taskmq.admin.history.writer import HistoryWriter
 
 NATIVE = """
 from taskmq import App, Config, current_task

@@ -12,9 +12,9 @@ from taskmq.admin.diagnosis import PARKED
 from taskmq.call import Options
 from taskmq.cli.exits import Exit, exit_for
 from taskmq.cli.parser import build_parser
-from taskmq.envelope import Envelope
 from taskmq.errors import IdempotencyConflict, RemoteError, TaskmqError
-from taskmq.model.policy import TaskPolicy
+from taskmq.jobs.envelope import Envelope
+from taskmq.jobs.policy import TaskPolicy
 
 pytestmark = pytest.mark.unit
 

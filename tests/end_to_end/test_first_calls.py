@@ -132,7 +132,7 @@ def test_the_clock_and_ids_are_real_after_a_first_call_under_patches(launcher):
             mock.patch("os.urandom", bytes),
         ):
             import taskmq
-            from taskmq.model import ids
+            from taskmq.jobs import ids
 
             app = taskmq.App(taskmq.Config(transport="memory://"))
             app.call("any").submit()

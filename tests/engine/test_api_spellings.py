@@ -11,7 +11,7 @@ import pytest
 from tests.launcher import run_command
 
 from taskmq import App, Config, ConfigError, Retry, TaskHandle
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.schedule import at, cron, every
 from taskmq.scheduler import Scheduler, Schedules
 from taskmq.testing import (

@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from taskmq import App, Config, ConfigError, JobState, MessageTooLarge, QueueConfig, task
-from taskmq.envelope import Dependency, load
 from taskmq.errors import EncodeError
 from taskmq.events import CollectingSink, JobSubmitted
+from taskmq.jobs.envelope import Dependency, load
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 from taskmq.transport import Transport

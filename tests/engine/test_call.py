@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from taskmq import App, Call, Config, ConfigError
 from taskmq.call import Options, instant
-from taskmq.envelope import load
 from taskmq.errors import EncodeError
-from taskmq.tasks import Task
+from taskmq.jobs.envelope import load
+from taskmq.tasks.task import Task
 
 pytestmark = pytest.mark.unit
 

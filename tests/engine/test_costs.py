@@ -22,7 +22,7 @@ from tests import services
 
 from celery import Celery
 from taskmq import App, Config
-from taskmq.model import ids
+from taskmq.jobs import ids
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 from taskmq.testing.wrapper import TransportWrapper

@@ -10,7 +10,7 @@ import pytest
 from taskmq import App, Config, ConfigError, Middleware, Retry, Task
 from taskmq.errors import EncodeError
 from taskmq.hooks import WorkerHook
-from taskmq.model.limits import Rate
+from taskmq.jobs.limits import Rate
 from taskmq.testing import worker_for
 from taskmq.workflow import chain
 

@@ -75,8 +75,8 @@ HEAVY = {
 OTHERS = {
     "taskmq.cli.probe",
     "taskmq.cli.schedule_source",
-    "taskmq.masking.redaction",
-    "taskmq.masking.secrets",
+    "taskmq.admin.masking.redaction",
+    "taskmq.admin.masking.secrets",
     "taskmq.otel",
     "taskmq.payloads",
     "taskmq.pools.aio",

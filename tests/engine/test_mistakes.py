@@ -7,8 +7,8 @@ import pytest
 from tests.waiting import wait_for
 
 from taskmq import App, Config, current_task
-from taskmq.client import wait_diagnosis
-from taskmq.support import warn_once
+from taskmq.base import warn_once
+from taskmq.client.results import wait_diagnosis
 from taskmq.testing import FakeClock
 from taskmq.worker import Worker
 
@@ -75,7 +75,7 @@ def test_a_job_that_ends_in_time_or_watches_its_deadline_does_not_warn(app, warn
 
 @pytest.fixture
 def quick_checks(monkeypatch):
-    monkeypatch.setattr("taskmq.result.CHECK_INTERVAL", 0.02)
+    monkeypatch.setattr("taskmq.client.results.result.CHECK_INTERVAL", 0.02)
     monkeypatch.setattr(wait_diagnosis, "STUCK_AFTER", 0.0)
 
 

@@ -24,9 +24,9 @@ from pathlib import Path
 from tests.services.processes import descendants
 
 from taskmq import Middleware, current_task
-from taskmq.batching import current_jobs
 from taskmq.errors import JobSuspended, TransportUnavailable
 from taskmq.steps.methods import StepMethods
+from taskmq.tasks.batching import current_jobs
 
 FAULTS = Path("faults")
 HELD = Path("held")

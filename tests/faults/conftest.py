@@ -24,7 +24,7 @@ from tests.launcher import Launcher, Process
 from tests.waiting import wait_for
 
 from taskmq import App, Task
-from taskmq.result import Result
+from taskmq.client.results.result import Result
 
 APP = Path(__file__).with_name("fleet_app.py")
 CONTAINER = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from taskmq import App, Config, Retry, current_task
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.errors import TransportUnavailable
 from taskmq.events import Event, TransportFailed
 from taskmq.plugins import open_transport

@@ -20,8 +20,8 @@ from tests.launcher import Launcher
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, Task
+from taskmq.client.results.result import Result
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
-from taskmq.result import Result
 
 POOLS = ("solo", "threads", "processes", "asyncio")
 APP = Path(__file__).with_name("outages_app.py")

@@ -10,7 +10,7 @@ from tests.launcher import Launcher, Process
 from tests.waiting import wait_for
 
 from taskmq import App, Config
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.scheduler import DUE_AT, SCHEDULE
 

@@ -11,12 +11,12 @@ from tests import services
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, TaskContext
-from taskmq.envelope import load
 from taskmq.errors import JobCancelled, TransportUnavailable
+from taskmq.jobs import active_job
+from taskmq.jobs.envelope import load
 from taskmq.schedule import every
 from taskmq.scheduler import Schedules
 from taskmq.streams import Streams
-from taskmq.support import active_job
 from taskmq.transport import Reservation
 from taskmq.workflow import group
 

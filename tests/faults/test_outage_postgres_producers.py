@@ -15,9 +15,9 @@ import pytest
 from tests import services
 
 from taskmq import App, Config
-from taskmq.envelope import Envelope, Sealed, seal
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.transport import Transport
 

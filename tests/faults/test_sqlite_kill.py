@@ -13,7 +13,7 @@ import pytest
 from tests.launcher import Process
 from tests.waiting import PATIENCE
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.states import JobState
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.errors import StoreCorrupt
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Limit
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Limit
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Ack, Reservation

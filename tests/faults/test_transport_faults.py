@@ -12,8 +12,8 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config
-from taskmq.envelope import Envelope, Sealed, seal
 from taskmq.errors import TransportUnavailable
+from taskmq.jobs.envelope import Envelope, Sealed, seal
 from taskmq.states import JobState
 from taskmq.testing import (
     Delay,

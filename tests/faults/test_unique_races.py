@@ -14,7 +14,7 @@ import pytest
 from tests.faults.crew import Crew
 
 from taskmq import App, Config
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 

@@ -10,11 +10,11 @@ from types import SimpleNamespace
 import pytest
 from tests.install.sandbox import run
 
+from taskmq.base.package_data import read_bytes
 from taskmq.errors import ConfigError
 from taskmq.integrations import pyinstaller
+from taskmq.pools.child_programs import module_command
 from taskmq.pools.processes.forkserver import ENTRY
-from taskmq.support.child_programs import module_command
-from taskmq.support.package_data import read_bytes
 from taskmq.web.static_files import MEDIA_TYPES
 from taskmq.worker.leases import lease_helper_main
 from taskmq_celery.pyinstaller import hook_dirs

@@ -136,7 +136,7 @@ def test_the_marker_forces_a_real_start(launcher):
 
 
 def test_forks_make_different_ids(launcher):
-    code = "import random, taskmq.model.ids as ids; print(random.random(), ids.new_id()[10:])"
+    code = "import random, taskmq.jobs.ids as ids; print(random.random(), ids.new_id()[10:])"
     first, second = (launcher.run_python("-c", code, check=True).stdout.split() for _ in "12")
     assert len({*first, *second}) == 4
 

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.model.limits import Limit
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.limits import Limit
 from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.states import JobState

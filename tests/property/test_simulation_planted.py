@@ -8,13 +8,13 @@ from typing import TypeVar
 import msgspec
 import pytest
 
-from taskmq.clock import Clock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock
 from taskmq.errors import Interrupted, JobCancelled
 from taskmq.execution.executor import Executor, Outcome
 from taskmq.execution.outcomes import OutcomeResolver
-from taskmq.model.failures import describe
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.failures import describe
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.pools.solo import SoloPool
 from taskmq.records import Loss, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.states import JobState

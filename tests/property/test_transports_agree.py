@@ -14,10 +14,10 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from tests import services
 from tests.samples import sample_size
 
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Capacity, Fair, Limit, Unique
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Capacity, Fair, Limit, Unique
 from taskmq.plugins import open_transport
 from taskmq.records import (
     Dropped,

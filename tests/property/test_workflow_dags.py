@@ -23,7 +23,7 @@ from tests.servers import fresh_name
 
 from taskmq import App, Config
 from taskmq.errors import ResultError
-from taskmq.model.ids import new_id, origin_of
+from taskmq.jobs.ids import new_id, origin_of
 from taskmq.states import JobState
 from taskmq.testing import FakeClock, TransportWrapper, WorkerCrashed, worker_for
 from taskmq.transport import (

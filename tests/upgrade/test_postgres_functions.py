@@ -8,8 +8,8 @@ from tests.upgrade.releases import LAST, PROGRAMS, RELEASES, python
 
 from taskmq import App, Config
 from taskmq.errors import SchemaMismatch
-from taskmq.model.revival import unmet
 from taskmq.plugins import open_transport
+from taskmq.transport.revival import unmet
 from taskmq.transports.postgres.options import parse
 from taskmq.transports.postgres.schema import VERSION, migrate_schema
 

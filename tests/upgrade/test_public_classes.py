@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.upgrade.releases import RELEASES, python
 
-from taskmq.model.policy import TaskPolicy
+from taskmq.jobs.policy import TaskPolicy
 
 pytestmark = pytest.mark.no_cover
 

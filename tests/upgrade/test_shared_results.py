@@ -8,7 +8,7 @@ import pytest
 from tests.upgrade.releases import PROGRAMS, SIXTH, python
 from tests.waiting import wait_for
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.transports.redis import from_url
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]

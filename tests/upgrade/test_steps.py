@@ -4,7 +4,7 @@ import pytest
 from tests.upgrade.releases import RELEASES, migrate, python
 
 from taskmq import App, Config, current_task
-from taskmq.model.documents import job_kind
+from taskmq.jobs.documents import job_kind
 from taskmq.testing import worker_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_first_use import SetupLock
+from taskmq.base.first_use import SetupLock
 
 from . import _providers
 from .local import Proxy
@@ -171,7 +171,7 @@ def _announce_app_finalized(app: Celery) -> None:
 
 def _register_app(app: Celery) -> None:
     _apps.add(app)
-    if (adoption := sys.modules.get("taskmq.client.adoption")) is not None:
+    if (adoption := sys.modules.get("taskmq.tasks.adoption")) is not None:
         for task in adoption.unowned():
             adopt_native_task(task)
 

@@ -39,7 +39,7 @@ from click import ClickException
 from kombu.exceptions import OperationalError
 
 if TYPE_CHECKING:
-    from taskmq.envelope import Sealed
+    from taskmq.jobs.envelope import Sealed
 
 __all__ = (
     "AlreadyRegistered",

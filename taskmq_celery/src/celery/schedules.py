@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
-from _taskmq_releases import Choice, follows_5_6, follows_5_7
 from celery._state import get_current_app, known_settings
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import (
@@ -30,6 +29,7 @@ from celery.utils.time import (
     to_utc,
     weekday,
 )
+from taskmq.base.celery.releases import Choice, follows_5_6, follows_5_7
 
 if TYPE_CHECKING:
     from celery.app.base import Celery

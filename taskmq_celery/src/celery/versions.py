@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from _taskmq_releases import reported_version
+from taskmq.base.celery.releases import reported_version
 
 __all__ = ("VERSION", "VERSION_BANNER", "__version__", "version_info", "version_info_t")
 

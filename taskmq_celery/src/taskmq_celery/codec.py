@@ -17,7 +17,7 @@ from kombu.serialization import registry
 from kombu.utils import json as kombu_json
 
 from taskmq.codec import Payload
-from taskmq.model.standard_types import FINITE
+from taskmq.codec.standard_types import FINITE
 from taskmq_celery.kombu_private import encoders, has_default_json
 
 __all__ = [

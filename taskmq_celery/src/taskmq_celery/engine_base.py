@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_first_use import cached_property
 from taskmq import App, errors
+from taskmq.base.first_use import cached_property
 from taskmq.codec import Payload
 
 from .codec import JsonCodec, KombuCodec, StoredResult

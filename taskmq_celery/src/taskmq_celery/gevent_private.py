@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from taskmq.support.imports import Library
+from taskmq.base.imports import Library
 
 GEVENT = Library("gevent", "gevent==26.9.0")
 

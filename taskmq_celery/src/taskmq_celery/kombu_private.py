@@ -15,7 +15,7 @@ from typing import Any
 from kombu import serialization
 from kombu.utils import json
 
-from taskmq.support.imports import Library
+from taskmq.base.imports import Library
 
 KOMBU = Library("kombu", "kombu==5.7.0")
 

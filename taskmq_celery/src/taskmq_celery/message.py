@@ -18,9 +18,9 @@ from kombu.utils.json import dumps, loads
 import taskmq
 from taskmq import Dependency, TaskContext
 from taskmq.call import Options
-from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import DecodeError
-from taskmq.model.job_states import states_of
+from taskmq.jobs.envelope import Envelope, Sealed
+from taskmq.transport.job_states import states_of
 
 from .codec import PREFIX, JsonCodec, KombuCodec, codec_name
 

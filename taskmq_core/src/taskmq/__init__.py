@@ -11,10 +11,8 @@ from importlib import import_module as _import_module
 from importlib.util import find_spec as _find_spec
 from typing import TYPE_CHECKING
 
-from . import (
-    _extension_points,
-    integrations,  # noqa: F401  # registers the integrations that need no setup
-)
+from . import integrations
+from .client import extension_points as _extension_points
 from .errors import (
     ConfigError,
     HardTimeLimit,
@@ -40,29 +38,29 @@ if TYPE_CHECKING:
 
     from .admin.dead_letters import DeadLetterBox
     from .app import App, task
-    from .batching import batch, current_batch
+    from .base.clock import Clock
+    from .base.durations import Duration
     from .call import Call, Options, TaskWithOptions
+    from .client.results.result import Result, TaskHandle
     from .client.runtime import Runtime as _Runtime
     from .client.store_access import EagerMode as _EagerMode
-    from .clock import Clock
     from .config import Config, QueueConfig
-    from .context import TaskContext, current_app, current_task
-    from .durations import Duration
-    from .envelope import Dependency, Envelope
     from .hooks import WorkerHook as _WorkerHook
-    from .injection import INJECTED
-    from .middleware import Middleware, Run
-    from .model.forwarding import StoreWrapper
-    from .model.limits import Rate
-    from .model.policy import TaskPolicy
-    from .model.progress import Progress
+    from .jobs.envelope import Dependency, Envelope
+    from .jobs.limits import Rate
+    from .jobs.policy import TaskPolicy
+    from .jobs.retry import Retry
     from .records import Failure, JobRecord
-    from .result import Result, TaskHandle
-    from .retry import Retry
     from .states import TRANSITIONS, JobState
     from .steps.methods import Signal
-    from .tasks import Task
+    from .tasks.batching import batch, current_batch
+    from .tasks.context import TaskContext, current_app, current_task
+    from .tasks.injection import INJECTED
+    from .tasks.middleware import Middleware, Run
+    from .tasks.task import Task
     from .transport import Transport
+    from .transport.documents.progress import Progress
+    from .transport.wrappers import StoreWrapper
 
 __all__ = [
     "INJECTED",
@@ -143,25 +141,25 @@ _extension_points.SCHEDULER.append(_embed_scheduler)
 _EXPORTS = {
     "admin.dead_letters": ("DeadLetterBox",),
     "app": ("App", "task"),
-    "batching": ("batch", "current_batch"),
+    "tasks.batching": ("batch", "current_batch"),
     "call": ("Call", "Options", "TaskWithOptions"),
-    "clock": ("Clock",),
+    "base.clock": ("Clock",),
     "config": ("Config", "QueueConfig"),
-    "context": ("TaskContext", "current_app", "current_task"),
-    "durations": ("Duration",),
-    "envelope": ("Dependency", "Envelope"),
-    "injection": ("INJECTED",),
-    "middleware": ("Middleware", "Run"),
-    "model.forwarding": ("StoreWrapper",),
-    "model.limits": ("Rate",),
-    "model.policy": ("TaskPolicy",),
-    "model.progress": ("Progress",),
+    "tasks.context": ("TaskContext", "current_app", "current_task"),
+    "base.durations": ("Duration",),
+    "jobs.envelope": ("Dependency", "Envelope"),
+    "tasks.injection": ("INJECTED",),
+    "tasks.middleware": ("Middleware", "Run"),
+    "transport.wrappers": ("StoreWrapper",),
+    "jobs.limits": ("Rate",),
+    "jobs.policy": ("TaskPolicy",),
+    "transport.documents.progress": ("Progress",),
     "records": ("Failure", "JobRecord"),
-    "result": ("Result", "TaskHandle"),
-    "retry": ("Retry",),
+    "client.results.result": ("Result", "TaskHandle"),
+    "jobs.retry": ("Retry",),
     "states": ("TRANSITIONS", "JobState"),
     "steps.methods": ("Signal",),
-    "tasks": ("Task",),
+    "tasks.task": ("Task",),
     "transport": ("Transport",),
 }
 """These are imported on first use: a process that only sends Celery messages needs none of them."""
@@ -175,7 +173,7 @@ if not TYPE_CHECKING:  # A type checker would accept any attribute.
                 return value
         if name.isidentifier() and not name.startswith("__") and _find_spec(f"taskmq.{name}"):
             return _import_module(f"taskmq.{name}")
-        from .support.celery_words import advice
+        from .base.name_advice import advice
 
         raise AttributeError(f"module 'taskmq' has no attribute {name!r}{advice('module', name)}")
 

@@ -8,47 +8,46 @@ from functools import wraps
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
 
-from _taskmq_first_use import SetupLock
-
-from ._extension_points import LOAD_HOOKS
 from .admin.dead_letters import DeadLetterBox
 from .admin.queue_control import QueueOperations
+from .base.clock import Clock, SystemClock
+from .base.first_use import SetupLock
+from .base.introspection.overrides import loop_safe
+from .base.name_advice import explain_attributes, explain_keywords
 from .call import Call
-from .client import binding, decorators
-from .client.adoption import INCLUDED, set_adopter
 from .client.async_submit import runs_blocking_code, submit_on_loop
 from .client.enqueue import store_jobs
+from .client.extension_points import LOAD_HOOKS
 from .client.front_end import FrontEnd, front_end_class_of
-from .client.function_tasks import TaskBase
 from .client.named_calls import MAX_NAMES, NamedTask
-from .client.registry import Registry
-from .client.retry_policies import resolve_retry
-from .client.routing import Router, Routing
+from .client.results.result import Result
 from .client.runtime import Runtime
-from .client.task_registration import TaskRegistration
-from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
+from .codec.payload_references import OFFLOADED
 from .config import Config
-from .envelope import Envelope, decode_arguments, has_arguments
 from .errors import ConfigError
 from .events import AttachedSink, EventSink
 from .execution.builtin_tasks import builtin_tasks
 from .hooks import WorkerHook, check_hook
-from .middleware import Middleware
-from .model.payload_references import OFFLOADED
+from .jobs.envelope import Envelope, decode_arguments, has_arguments
 from .plugins import Plugins
-from .result import Result
-from .support.celery_words import explain_attributes, explain_keywords
-from .support.overrides import loop_safe
-from .support.to_thread import has_transaction_thread, submit_in_thread
-from .tasks import Task
+from .tasks import binding, decorators
+from .tasks.adoption import INCLUDED, set_adopter
+from .tasks.function_tasks import TaskBase
+from .tasks.middleware import Middleware
+from .tasks.registration import TaskRegistration
+from .tasks.registry import Registry
+from .tasks.retry_policies import resolve_retry
+from .tasks.routing import Router, Routing
+from .tasks.task import Task
 from .transport import Capabilities, Transport
+from .transport.to_thread import has_transaction_thread, submit_in_thread
 
 if TYPE_CHECKING:
-    from .outbox import Outbox
+    from .client.outbox import Outbox
+    from .client.spool import Spool
     from .payloads import PayloadStore
     from .schedule import Schedule
-    from .spool import Spool
     from .states import JobState
 
 __all__ = ["App", "task"]

@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol,
 
 import msgspec
 
-from .client.adoption import check_arguments
-from .envelope import Dependency, Envelope, PendingRules, RunIf
-from .model.options import NO_OPTIONS, OPTION_NAMES, CallOptions, Options, When, instant
-from .support.celery_words import explain_attributes
+from .base.name_advice import explain_attributes
+from .jobs.envelope import Dependency, Envelope, PendingRules, RunIf
+from .jobs.options import NO_OPTIONS, OPTION_NAMES, CallOptions, Options, When, instant
+from .tasks.adoption import check_arguments
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from .middleware import PendingSubmit
-    from .model.limits import Capacity
-    from .model.policy import TaskPolicy
-    from .result import Result
-    from .tasks import Task
+    from .client.results.result import Result
+    from .jobs.limits import Capacity
+    from .jobs.policy import TaskPolicy
+    from .tasks.middleware import PendingSubmit
+    from .tasks.task import Task
 
 __all__ = [
     "NO_OPTIONS",
@@ -76,7 +76,7 @@ class Pattern(NamedTuple):
     policy: TaskPolicy
     options: Options
     envelope: Envelope
-    """The fields in `taskmq.envelope.OWN` are not set yet, apart from the option ``after``."""
+    """The fields in `taskmq.jobs.envelope.OWN` are not set yet, apart from the option ``after``."""
     capacity: Capacity | None
 
 

@@ -18,14 +18,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
-from .envelope import DAY
-from .errors import ConfigError
-from .model.given_transport import GivenTransport, is_transport
-from .model.limits import Capacity, Rate, RateScope, check_rate
-from .retry import Retry
-from .support.celery_words import advice, suggestion
-from .support.environment import variable_value
-from .support.units import (
+from .base.environment import variable_value
+from .base.given_transport import GivenTransport, is_transport
+from .base.name_advice import advice, suggestion
+from .base.units import (
     SIZE_EXAMPLE,
     Bytes,
     DefaultedSeconds,
@@ -36,8 +32,8 @@ from .support.units import (
     parse_size,
     to_seconds,
 )
-from .support.urls import normalized, without_passwords
-from .support.validation import (
+from .base.urls import normalized, without_passwords
+from .base.validation import (
     Check,
     boolean,
     count,
@@ -51,13 +47,17 @@ from .support.validation import (
     positive,
     text,
 )
+from .errors import ConfigError
+from .jobs.envelope import DAY
+from .jobs.limits import Capacity, Rate, RateScope, check_rate
+from .jobs.retry import Retry
 
 __all__ = ["Config", "PoolName", "QueueConfig"]
 
 T = TypeVar("T")
 
 if TYPE_CHECKING:
-    from .support.units import Converted
+    from .base.units import Converted
 
     Keys = Converted[Sequence[str | bytes], Sequence[str]]
 else:

@@ -11,8 +11,8 @@ import math
 from contextlib import suppress
 from typing import Any
 
-from ._active_context import running_job
-from .durations import DURATION_EXAMPLE, Duration, parse_duration
+from .base.active_context import running_job
+from .base.durations import DURATION_EXAMPLE, Duration, parse_duration
 
 __all__ = [
     "ConfigError",
@@ -331,7 +331,7 @@ class RetryJob(ControlSignal):
     """Run this job again.
 
     ``delay`` is a duration; ``None`` lets the task's retry policy compute it. ``error`` is what
-    went wrong, for the history. ``envelope`` (a `taskmq.envelope.Sealed`) replaces the stored
+    went wrong, for the history. ``envelope`` (a `taskmq.jobs.envelope.Sealed`) replaces the stored
     one. A job whose policy is exhausted goes to the dead letters instead, unless ``unlimited`` is
     set by a caller that counts attempts itself.
     """

@@ -8,11 +8,11 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
-from ._extension_points import RUN_HOOKS
+from .base.introspection.overrides import check_signatures
+from .client.extension_points import RUN_HOOKS
 from .errors import ConfigError
-from .model.deliveries import Outcome
+from .jobs.deliveries import Outcome
 from .records import Dropped
-from .support.overrides import check_signatures
 from .transport import Delivery, Settlement
 
 if TYPE_CHECKING:

@@ -21,6 +21,9 @@ from typing import IO, Any, ClassVar, Literal
 
 import msgspec
 
+from .base.introspection.overrides import loop_safe
+from .base.task_warnings import FirstWarnings
+from .base.text import printable, printable_line
 from .events import (
     Emitter,
     Event,
@@ -34,9 +37,6 @@ from .events import (
     SelectiveSink,
 )
 from .hooks import WorkerHook, call_hooks
-from .support.first_warnings import FirstWarnings
-from .support.overrides import loop_safe
-from .support.text import printable, printable_line
 
 __all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure", "log_jobs"]
 
@@ -59,7 +59,7 @@ class LogFile:
 
     def handler(self) -> logging.Handler:
         """A new handler for the file. Raises `ConfigError`."""
-        from .support.log_file import LogFileHandler  # logging.handlers is slow to import
+        from .base.log_file import LogFileHandler  # logging.handlers is slow to import
 
         return LogFileHandler(self.template, self.child_index)
 
@@ -189,8 +189,8 @@ def _without_credentials(line: str) -> str:
     """Mask the URLs of any record. Those that a job has written are already masked."""
     if "://" not in line:
         return line
-    from .masking.names import SecretNames  # most lines have no URL
-    from .masking.secrets import Secrets
+    from .admin.masking.names import SecretNames  # most lines have no URL
+    from .admin.masking.secrets import Secrets
 
     return Secrets((), SecretNames()).mask(line)
 
@@ -242,7 +242,9 @@ def _job_record(event: Event, level: int, message: str, about: dict[str, Any]) -
         logger.name, level, __file__, 0, "%s[%s] %s", arguments, None, extra=extra
     )
     if isinstance(event, JobFailed) and level > logging.INFO:
-        from .support.remote_traceback import rebuild_exception  # a rare case, imported late
+        from .base.introspection.remote_traceback import (
+            rebuild_exception,  # a rare case, imported late
+        )
 
         error = rebuild_exception(event.error_type, event.error, event.traceback)
         record.exc_info = type(error), error, error.__traceback__

@@ -27,15 +27,14 @@ from collections.abc import Callable, Iterable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, cast
 
-from _taskmq_first_use import SetupLock, driver_imports
-
-from .clock import Clock, SystemClock
+from .base.clock import Clock, SystemClock
+from .base.first_use import SetupLock, driver_imports
+from .base.imports import missing_driver
+from .base.urls import normalized, without_passwords
+from .base.validation import nearest
 from .errors import ConfigError
-from .model.wrapper_checks import checked
-from .support.imports import missing_driver
-from .support.urls import normalized, without_passwords
-from .support.validation import nearest
 from .transport import Transport
+from .transport.wrapper_checks import checked
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from .codec import ENCRYPTED, Payload
-from .model.limits import Limit
+from .jobs.limits import Limit
 from .states import JobState
 
 __all__ = [

@@ -13,10 +13,10 @@ from typing import TypeVar
 import msgspec
 from tests.bench.processes import running_seconds
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.transport import Ack, Delivery, Reservation
 

@@ -5,9 +5,9 @@ from contextlib import suppress
 
 from taskmq.admin.move import Mover
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Envelope, seal
 from taskmq.errors import UnknownDependency
-from taskmq.model.limits import Fair, Limit, Unique
+from taskmq.jobs.envelope import Dependency, Envelope, seal
+from taskmq.jobs.limits import Fair, Limit, Unique
 from taskmq.records import Failure
 from taskmq.transport import (
     Ack,

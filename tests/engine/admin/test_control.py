@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from taskmq import App, Config, ConfigError, JobState
 from taskmq.admin.control import BATCH, whoami
-from taskmq.envelope import Dependency
+from taskmq.jobs.envelope import Dependency
 from taskmq.records import JobFilter, JobRecord
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import LeaseStatus, Reservation

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from taskmq import App, Config, JobState, MessageTooLarge, UnknownJob
-from taskmq.envelope import load
 from taskmq.errors import EncodeError
 from taskmq.execution.executor import Executor
+from taskmq.jobs.envelope import load
 from taskmq.testing import FakeClock
 from taskmq.transport import Reservation
 

@@ -6,9 +6,9 @@ import pytest
 
 from celery import Celery
 from taskmq import App, Config
+from taskmq.admin.masking.declared_parameters import KIND
 from taskmq.cli.main import main
-from taskmq.masking.declared_parameters import KIND
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
 from taskmq.plugins import open_transport
 from taskmq.schedule import cron
 from taskmq.scheduler import Schedules

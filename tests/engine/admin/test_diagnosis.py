@@ -6,7 +6,7 @@ import pytest
 
 from taskmq import JobState
 from taskmq.admin.diagnosis import Situation, diagnose, format_duration
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import Failure, Held, JobRecord, PausedQueue, QueueStats, WorkerRecord
 
 pytestmark = pytest.mark.unit

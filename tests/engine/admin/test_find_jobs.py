@@ -11,9 +11,9 @@ import pytest
 
 from taskmq import INJECTED, App, Config, JobState
 from taskmq.errors import ConfigError
-from taskmq.model.scans import WINDOW
 from taskmq.testing import FakeClock, worker_for
 from taskmq.testing.wrapper import TransportWrapper
+from taskmq.transport.scans import WINDOW
 from taskmq.workflow import Workflow
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=timezone.utc)

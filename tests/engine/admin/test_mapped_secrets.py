@@ -5,9 +5,9 @@ import pytest
 from tests.engine.admin.crawl import dashboard
 
 from celery import Celery
-from taskmq.envelope import Envelope
-from taskmq.masking.redaction import Redaction
-from taskmq.model.event_source import TEXT
+from taskmq.admin.masking.redaction import Redaction
+from taskmq.jobs.envelope import Envelope
+from taskmq.transport.event_source import TEXT
 
 SECRET = "plum-7731"  # noqa: S105
 

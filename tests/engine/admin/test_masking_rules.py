@@ -15,10 +15,10 @@ from celery import Celery
 from celery.utils.saferepr import saferepr
 from taskmq import App, Config, current_task
 from taskmq.admin.job_rows import MAX_ARGUMENTS, JobRows
+from taskmq.admin.masking.names import NameMasking, SecretNames
+from taskmq.admin.masking.parameters import Parameters
+from taskmq.admin.masking.reprs import hides_values, mask_omitted
 from taskmq.cli.main import main
-from taskmq.masking.names import NameMasking, SecretNames
-from taskmq.masking.parameters import Parameters
-from taskmq.masking.reprs import hides_values, mask_omitted
 from taskmq.records import Failure
 from taskmq.transport import DeadLetter, Reservation
 from taskmq.worker import Worker

@@ -13,14 +13,14 @@ from tests.services import NO_SCRIPTING, Redis
 from taskmq.admin.move import MoveError
 from taskmq.codec import Payload
 from taskmq.errors import IdempotencyConflict, StoreFull, TransportUnavailable
-from taskmq.model.documents import DocumentChange, job_kind
-from taskmq.model.forwarding import ForwardingTransport
-from taskmq.model.limits import Fair, Limit, Unique
+from taskmq.jobs.documents import DocumentChange, job_kind
+from taskmq.jobs.limits import Fair, Limit, Unique
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, WorkerRecord
 from taskmq.states import JobState
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, RetryLater
+from taskmq.transport.wrappers import ForwardingTransport
 from taskmq.transports import _staged_batches
 from taskmq.transports.sqlite import cascades, exporter
 

@@ -13,8 +13,8 @@ from celery import Celery
 from taskmq import App, Config
 from taskmq.admin.job_rows import JobRows
 from taskmq.cli.main import main
-from taskmq.envelope import load
-from taskmq.model.event_source import TEXT
+from taskmq.jobs.envelope import load
+from taskmq.transport.event_source import TEXT
 
 
 def bill(customer, password="", other_customer=0):

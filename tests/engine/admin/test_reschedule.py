@@ -7,14 +7,14 @@ from datetime import datetime, timedelta, timezone
 import pytest
 
 from taskmq import App, Config, JobState
+from taskmq.admin.history.report import Window, report_of
 from taskmq.cli.main import main
 from taskmq.errors import ConfigError
-from taskmq.history.report import Window, report_of
-from taskmq.model.repeated_calls import is_same_call
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock, worker_for
 from taskmq.testing.conformance import Status, cases, run
 from taskmq.testing.wrapper import TransportWrapper
+from taskmq.transport.repeated_calls import is_same_call
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow
 

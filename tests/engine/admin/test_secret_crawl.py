@@ -10,7 +10,7 @@ from tests.waiting import PATIENCE
 
 from celery import Celery, chain
 from taskmq import App, Config, Retry, current_task
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.schedule import Every, Schedule
 from taskmq.scheduler import Schedules
 from taskmq.transport import DeadLetter, Reservation

@@ -6,11 +6,11 @@ import pytest
 from tests.engine.admin.crawl import dashboard, pages
 
 from taskmq import App, Config
+from taskmq.admin.masking.names import SecretNames
+from taskmq.admin.masking.secrets import Secrets
 from taskmq.cli.main import main
-from taskmq.envelope import load
 from taskmq.errors import RejectJob
-from taskmq.masking.names import SecretNames
-from taskmq.masking.secrets import Secrets
+from taskmq.jobs.envelope import load
 from taskmq.worker import Worker
 
 URL, SHOWN = "mysql://ada:plum%407731@db/a", "mysql://ada:***@db/a"

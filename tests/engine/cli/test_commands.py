@@ -16,8 +16,8 @@ import pytest
 from taskmq import App
 from taskmq.admin.control import whoami
 from taskmq.cli.main import main
-from taskmq.envelope import Dependency
 from taskmq.execution import parking
+from taskmq.jobs.envelope import Dependency
 from taskmq.records import WorkerRecord
 from taskmq.transport import Reservation
 from taskmq.worker import Worker

@@ -7,8 +7,8 @@ import traceback
 import pytest
 from tests.launcher import run_command
 
-from taskmq.model.failures import describe
-from taskmq.support.remote_traceback import rebuild_exception
+from taskmq.base.introspection.remote_traceback import rebuild_exception
+from taskmq.jobs.failures import describe
 
 PROGRAM = """
 import logging, logging.config, sys

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 from taskmq import ConfigError, __version__, errors
+from taskmq.base.text import counted
 from taskmq.cli.exits import CommandFailed, Exit, exit_for, one_line
 from taskmq.cli.main import main
 from taskmq.cli.output import Printer, wants_color
 from taskmq.cli.parser import Command, build_parser
 from taskmq.cli.values import parse_instant, parse_json, payload_text, shorten
 from taskmq.codec import Payload
-from taskmq.support.text import counted
 
 pytestmark = pytest.mark.unit
 

@@ -9,8 +9,8 @@ import psycopg
 import pytest
 
 from taskmq import App, Config, ConfigError, JobState, current_task
+from taskmq.admin.masking.redaction import Redaction
 from taskmq.errors import JobSkipped, RemoteError, TransportUnavailable, UnknownDependency
-from taskmq.masking.redaction import Redaction
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock, TransportWrapper, worker_for
 from taskmq.workflow import Workflow, WorkflowRun, chain, group
@@ -236,7 +236,7 @@ def test_the_worker_checks_for_jobs_that_the_submit_has_missed(kind, declines, s
         ship = app.note.call("ship").options(after=[earlier])
         if kind == "extend":
             drain(app)
-            monkeypatch.setattr("taskmq.model.earlier_jobs._unmet", lambda _: [])
+            monkeypatch.setattr("taskmq.transport.earlier_jobs._unmet", lambda _: [])
         jobs = [ship.submit(), chain(ship).submit()]
         monkeypatch.undo()
         assert "ship" not in drain(app)

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from taskmq import App, Config, ConfigError, Dependency, QueueConfig, Transport
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.config import CAPABILITIES
 from taskmq.plugins import open_transport
 from taskmq.testing.wrapper import TransportWrapper

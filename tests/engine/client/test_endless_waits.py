@@ -7,7 +7,7 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, ResultTimeout
-from taskmq.client import deadlocks, wait_diagnosis
+from taskmq.client.results import deadlocks, wait_diagnosis
 from taskmq.errors import TransportUnavailable
 from taskmq.testing import isolated, worker_for
 from taskmq.worker import Worker
@@ -15,7 +15,7 @@ from taskmq.worker import Worker
 
 @pytest.fixture(autouse=True)
 def quick_checks(monkeypatch):
-    monkeypatch.setattr("taskmq.result.CHECK_INTERVAL", 0.02)
+    monkeypatch.setattr("taskmq.client.results.result.CHECK_INTERVAL", 0.02)
     monkeypatch.setattr(wait_diagnosis, "MAX_AGE", 0.0)
 
 

@@ -5,9 +5,9 @@ import pytest
 
 from taskmq import App, Config, MessageTooLarge, QueueConfig
 from taskmq.call import Call, Options
-from taskmq.envelope import OWN, Dependency, Envelope, Sealed, load
 from taskmq.errors import EncodeError
-from taskmq.model.limits import Capacity
+from taskmq.jobs.envelope import OWN, Dependency, Envelope, Sealed, load
+from taskmq.jobs.limits import Capacity
 from taskmq.states import JobState
 
 pytestmark = pytest.mark.unit

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from taskmq import App, Call, Config, ConfigError, Dependency, QueueConfig, Task
-from taskmq.envelope import Envelope, load
-from taskmq.model.limits import Fair, Limit, Rate
+from taskmq.jobs.envelope import Envelope, load
+from taskmq.jobs.limits import Fair, Limit, Rate
 
 pytestmark = pytest.mark.unit
 

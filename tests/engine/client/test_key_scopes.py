@@ -9,14 +9,14 @@ from contextvars import ContextVar, copy_context
 import pytest
 
 from taskmq import App, Config, ConfigError, JobState, Middleware, batch, current_task
+from taskmq.base.warn_once import warned
+from taskmq.client.buffered_calls import enqueue_late
 from taskmq.compat.signals import on_signal
-from taskmq.envelope import load
 from taskmq.errors import IdempotencyConflict
-from taskmq.model.late_calls import enqueue_late
+from taskmq.jobs.envelope import load
 from taskmq.schedule import every
 from taskmq.scheduler import Schedules
 from taskmq.scheduler.template import job_of, template_of
-from taskmq.support.warn_once import warned
 from taskmq.testing import worker_for
 
 POLICIES = {"unique": {"unique": "{n}"}, "debounce": {"unique": "{n}", "debounce": 60}, "key": {}}

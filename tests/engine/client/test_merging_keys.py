@@ -7,9 +7,9 @@ import pytest
 from psycopg.types.json import Jsonb
 
 from taskmq import App, Config
-from taskmq.envelope import load
 from taskmq.errors import JobSkipped
-from taskmq.model.limits import render, without_lengths
+from taskmq.jobs.envelope import load
+from taskmq.jobs.limits import render, without_lengths
 from taskmq.testing import worker_for
 
 TEMPLATES = ["{a}{b}", "{a}:{b}", "x{a}::{b}:{c}!", "{a}{{{b}}}{c}"]

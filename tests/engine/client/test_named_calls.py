@@ -12,16 +12,16 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, current_task
+from taskmq.base.warn_once import warned
 from taskmq.client import named_calls
-from taskmq.envelope import load
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.execution.executor import Executor
-from taskmq.model.declarations import KIND, jobs_with_pending_rules
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import load
 from taskmq.records import WorkerRecord
-from taskmq.support.warn_once import warned
 from taskmq.testing import worker_for
 from taskmq.transport import Ack, Reservation
+from taskmq.transport.documents.declarations import KIND, jobs_with_pending_rules
 from taskmq.worker import Worker
 from taskmq.worker.monitoring import declarations
 from taskmq.worker.monitoring.declarations import Declarer

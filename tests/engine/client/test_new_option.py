@@ -9,9 +9,9 @@ import pytest
 
 import taskmq
 from taskmq import App, Config, ConfigError, Task
-from taskmq.model import task_options
-from taskmq.model.policy import TaskPolicy
-from taskmq.tasks import POLICY
+from taskmq.jobs import task_options
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.tasks.task import POLICY
 
 OPTION = """
     grace: float | None = option(None, positive, convert=to_seconds, stored=True, by_name=True)
@@ -19,7 +19,7 @@ OPTION = """
 PRELUDE = """
 import pytest
 from taskmq import App, Config, ConfigError, Task
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.worker import Worker
 
 app = App(Config(transport="memory://"))

@@ -9,9 +9,9 @@ import psycopg
 import pytest
 
 from taskmq import App, Config, IdempotencyConflict, JobState, Retry, current_task
+from taskmq.client.buffered_calls import enqueue_late
 from taskmq.client.envelope_builder import EnvelopeBuilder
 from taskmq.client.prepared_submit import PreparedSubmit
-from taskmq.model.late_calls import enqueue_late
 from taskmq.testing import FakeClock, worker_for
 from taskmq.transport import Reservation
 from taskmq.workflow import group

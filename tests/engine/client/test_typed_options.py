@@ -8,9 +8,9 @@ import pytest
 
 from taskmq import App, Config, ConfigError, Task
 from taskmq.call import CallOptions, Options
-from taskmq.client.decorators import TaskOptions
-from taskmq.model.policy import TaskPolicy
-from taskmq.tasks import HOOKS
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.tasks.decorators import TaskOptions
+from taskmq.tasks.task import HOOKS
 
 pytestmark = pytest.mark.unit
 

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from taskmq import App, Config, ConfigError
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.payloads.sweep import sweep
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock, TransportWrapper, worker_for

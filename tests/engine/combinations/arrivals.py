@@ -14,7 +14,7 @@ import psycopg
 from starlette.testclient import TestClient
 
 from taskmq import App, Config, Middleware, QueueConfig
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.schedule import every
 from taskmq.scheduler.template import job_of, template_of
 from taskmq.testing import FakeClock, worker_for

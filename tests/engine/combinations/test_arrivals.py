@@ -15,10 +15,10 @@ import pytest
 from tests.engine.combinations.arrivals import LONG, WAYS, Service, documented_cells
 
 from taskmq import JobState, current_task
+from taskmq.base.warn_once import warned
 from taskmq.cli.main import main
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
-from taskmq.support.warn_once import warned
 
 CELLS = {cell: status for cell, status in documented_cells().items() if cell[1] != "django.tasks"}
 STORES = ["sqlite", "redis", "postgres"]

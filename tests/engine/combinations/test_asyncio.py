@@ -9,7 +9,7 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, Middleware, QueueConfig, Retry, current_task
-from taskmq.support.store_threads import EXECUTOR_SIZE
+from taskmq.base.threads.store_threads import EXECUTOR_SIZE
 from taskmq.testing import FakeClock, worker_for
 from taskmq.workflow import chain, chord
 

@@ -8,9 +8,9 @@ import pytest
 from taskmq import App, Config, ConfigError, JobState, Middleware, Retry, current_task
 from taskmq.admin.diagnosis import diagnose
 from taskmq.admin.jobs import situation_of
-from taskmq.batching import batch
 from taskmq.schedule import every
 from taskmq.scheduler import Schedules
+from taskmq.tasks.batching import batch
 from taskmq.testing import FakeClock, worker_for
 
 

@@ -8,8 +8,8 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, ConfigError, JobState, Middleware, RemoteError, Retry, current_task
-from taskmq.envelope import load
 from taskmq.errors import ResultTimeout
+from taskmq.jobs.envelope import load
 from taskmq.testing import FakeClock, worker_for
 from taskmq.transport import Ack, Reservation
 from taskmq.workflow import chain, chord

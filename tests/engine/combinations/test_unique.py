@@ -11,12 +11,12 @@ from tests.waiting import PATIENCE, wait_for
 from taskmq import App, Config, JobState, Middleware, Retry, current_task
 from taskmq.admin.diagnosis import diagnose
 from taskmq.admin.jobs import situation_of
-from taskmq.batching import batch
 from taskmq.errors import JobRevoked, TransportUnavailable, UnknownJob
-from taskmq.model import aliases
 from taskmq.plugins import open_transport
+from taskmq.tasks.batching import batch
 from taskmq.testing import FakeClock, TransportWrapper, worker_for
 from taskmq.transport import Release, Reservation
+from taskmq.transport.documents import aliases
 
 HOUR = 3600
 

@@ -18,7 +18,7 @@ import pytest
 
 import taskmq
 from taskmq import App, Config, ConfigError, JobState, Result, Retry, Task, compat
-from taskmq.client import adoption
+from taskmq.admin.masking.redaction import Redaction
 from taskmq.compat import (
     AsyncResult,
     CeleryMethods,
@@ -27,10 +27,10 @@ from taskmq.compat import (
     current_task,
     usage_warnings,
 )
-from taskmq.envelope import load
 from taskmq.errors import TransportUnavailable
 from taskmq.execution.executor import Executor
-from taskmq.masking.redaction import Redaction
+from taskmq.jobs.envelope import load
+from taskmq.tasks import adoption
 from taskmq.transport import Reservation
 from taskmq.workflow import chain
 

@@ -9,7 +9,7 @@ import pytest
 
 from taskmq import App, Config, ResultTimeout, Retry, compat, current_task
 from taskmq.compat.exceptions import rebuild
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.records import Failure
 
 pytestmark = pytest.mark.unit

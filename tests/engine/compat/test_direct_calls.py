@@ -5,8 +5,8 @@ from datetime import timezone
 import pytest
 
 from taskmq import App, Config, compat
-from taskmq.client import adoption
 from taskmq.errors import TaskmqError
+from taskmq.tasks import adoption
 
 pytestmark = pytest.mark.unit
 

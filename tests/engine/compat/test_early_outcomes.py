@@ -6,7 +6,7 @@ from taskmq import JobState, Retry
 from taskmq.compat import ConvertedApp, celery_result, on_signal
 from taskmq.errors import TransportUnavailable
 from taskmq.execution.executor import Executor
-from taskmq.model.documents import EARLY_OUTCOME_KIND
+from taskmq.jobs.documents import EARLY_OUTCOME_KIND
 from taskmq.transport import Nack, Reservation
 from taskmq.worker import Worker
 

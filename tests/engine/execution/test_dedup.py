@@ -31,11 +31,11 @@ from taskmq import (
     Transport,
     current_task,
 )
-from taskmq.envelope import load
 from taskmq.errors import RejectJob, TransportUnavailable
 from taskmq.events import CollectingSink, JobDropped
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor, Outcome
+from taskmq.jobs.envelope import load
 from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.testing import FakeClock

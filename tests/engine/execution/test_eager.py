@@ -20,9 +20,9 @@ from taskmq import (
     current_task,
 )
 from taskmq.call import Call
-from taskmq.envelope import Dependency
 from taskmq.errors import ReleaseJob
 from taskmq.execution.eager import SkippingClock
+from taskmq.jobs.envelope import Dependency
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 

@@ -13,11 +13,11 @@ import pytest
 
 from taskmq import App, Config, JobState, Retry, Task, current_task
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, seal
 from taskmq.errors import JobCancelled, RejectJob, ReleaseJob, RetryJob
 from taskmq.events import CollectingSink
 from taskmq.execution.executor import Executor
 from taskmq.execution.parking import ParkDelays
+from taskmq.jobs.envelope import Dependency, seal
 from taskmq.testing import FakeClock
 from taskmq.transport import (
     Ack,

@@ -221,7 +221,7 @@ def test_nothing_that_is_sent_has_a_secret(tmp_path):
 ENDINGS = """
 import sentry_sdk, shutil, time
 from taskmq import batch
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Reservation
 
 app = App(Config(transport=os.environ["STORE"], park_ttl=0.001, offload_above=1000,

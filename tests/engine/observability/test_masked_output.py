@@ -17,12 +17,12 @@ from tests.launcher import run_command
 from uvicorn.logging import AccessFormatter
 
 from taskmq import App, Config, batch, current_task, logs
+from taskmq.admin.masking import secrets
+from taskmq.admin.masking.redaction import UNDECODABLE, Redaction
 from taskmq.errors import RemoteError, SoftTimeLimit, TransportUnavailable
 from taskmq.events import JsonLinesSink
-from taskmq.masking import secrets
-from taskmq.masking.redaction import UNDECODABLE, Redaction
-from taskmq.model import job_logs
 from taskmq.otel import OtelEventSink
+from taskmq.transport.documents import job_logs
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow
 

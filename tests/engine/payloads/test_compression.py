@@ -8,9 +8,9 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, ConfigError
-from taskmq.envelope import load
+from taskmq.codec import compression
 from taskmq.errors import IdempotencyConflict, MalformedEnvelope
-from taskmq.model import compression
+from taskmq.jobs.envelope import load
 from taskmq.worker import Worker
 
 TEXT = "line\n" * 20_000

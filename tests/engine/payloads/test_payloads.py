@@ -17,9 +17,9 @@ from tests.waiting import PATIENCE
 
 from taskmq import App, Config, ConfigError, Dependency, MessageTooLarge
 from taskmq.codec import Payload
-from taskmq.envelope import fingerprint, load
+from taskmq.codec.payload_references import OFFLOADED, Reference, dump_reference
 from taskmq.errors import DecodeError, EncodeError, PayloadLost, PayloadUnavailable
-from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference
+from taskmq.jobs.envelope import fingerprint, load
 from taskmq.payloads import (
     FilePayloadStore,
     Offload,

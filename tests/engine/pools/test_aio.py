@@ -16,8 +16,8 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, ConfigError, JobState, Retry, Task, TaskContext, current_task
-from taskmq.envelope import seal
 from taskmq.execution.executor import Executor, Outcome
+from taskmq.jobs.envelope import seal
 from taskmq.pools import Setting, make_pool
 from taskmq.pools.aio import AsyncioPool
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, Nack, RetryLater, Revoke, Settlement

@@ -14,9 +14,9 @@ import pytest
 
 from taskmq import App, Config, ConfigError
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, limits_of, seal
 from taskmq.events import JobStarted
 from taskmq.execution.interruption import is_at_most_once
+from taskmq.jobs.envelope import Envelope, Sealed, limits_of, seal
 from taskmq.pools.processes import wire
 from taskmq.pools.processes.child_settings import spec_of
 from taskmq.pools.processes.child_state import Channel, ChildState

@@ -13,7 +13,7 @@ import pytest
 from taskmq import App
 from taskmq.admin.control import whoami
 from taskmq.cli.main import main
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.schedule import cron
 from taskmq.scheduler import SCHEDULE, Scheduler

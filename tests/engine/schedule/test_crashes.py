@@ -12,7 +12,7 @@ from typing import TypeVar
 import pytest
 
 from taskmq import App, Config
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter
 from taskmq.schedule import every

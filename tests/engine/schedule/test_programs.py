@@ -9,10 +9,10 @@ import msgspec
 import pytest
 
 from taskmq import App, Config, ConfigError, QueueConfig, Retry
-from taskmq.envelope import Envelope, load
 from taskmq.errors import UnknownTask
 from taskmq.events import Event, JobSubmitted
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import Envelope, load
 from taskmq.records import JobFilter
 from taskmq.schedule import Schedule, at, cron, every
 from taskmq.scheduler import DUE_AT, SCHEDULE, Entry, Scheduler, Schedules

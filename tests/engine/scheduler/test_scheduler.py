@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from taskmq import App, Config, ConfigError
-from taskmq.envelope import load
 from taskmq.errors import SchemaMismatch, TransportUnavailable, UnknownSchedule
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.schedule import Schedule, at, cron, every
 from taskmq.scheduler import DUE_AT, SCHEDULE, Scheduler, Schedules

@@ -6,11 +6,11 @@ import sys
 import pytest
 
 from taskmq import App, Config, RemoteError, Task, current_task
-from taskmq.context import TaskContext
-from taskmq.envelope import load
 from taskmq.errors import PayloadUnavailable, TransportUnavailable, WorkerLost
 from taskmq.execution.executor import Executor
-from taskmq.model.documents import DocumentChange, job_kind
+from taskmq.jobs.documents import DocumentChange, job_kind
+from taskmq.jobs.envelope import load
+from taskmq.tasks.context import TaskContext
 from taskmq.testing import FakeClock, TransportWrapper
 from taskmq.transport import LeaseStatus, Reservation
 from taskmq.transports.memory import MemoryTransport

@@ -19,10 +19,10 @@ from tests.engine.steps.shop_database import Order, database_in, fail_once, on
 
 from taskmq import INJECTED, App, Config, Middleware, RemoteError, current_task
 from taskmq.errors import QueueFull, TransportUnavailable
-from taskmq.model import step_records
-from taskmq.model.documents import job_kind
+from taskmq.jobs.documents import job_kind
 from taskmq.steps.journal import Journal
 from taskmq.testing import worker_for
+from taskmq.transport.documents import step_records
 
 pytestmark = pytest.mark.cell("steps", "transactions")
 EVERYWHERE = on("sqlite", "sqlite+other", "postgres")

@@ -6,7 +6,7 @@ import pytest
 from tests.waiting import wait_for
 
 from taskmq.errors import TransportUnavailable
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.streams import depth
 from taskmq.streams.group import ConsumerGroup
 from taskmq.streams.turns import MAX_SKIPPED

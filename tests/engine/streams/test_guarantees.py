@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from taskmq import ConfigError
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.schedule import cron
 from taskmq.scheduler import DUE_AT, Scheduler

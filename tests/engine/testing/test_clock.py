@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.testing import FakeClock
 
 pytestmark = pytest.mark.unit

@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 import pytest
 
-from taskmq.clock import Clock
-from taskmq.envelope import Sealed
-from taskmq.model.documents import DocumentChange
+from taskmq.base.clock import Clock
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobFilter, JobRecord, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.testing.conformance import Status, cases, run
 from taskmq.transport import (

@@ -7,7 +7,7 @@ from collections import defaultdict
 import msgspec
 import pytest
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.testing.conformance import Report, Status, cases, run
 from taskmq.transport import Capabilities
 from taskmq.transports.memory import MemoryTransport

@@ -15,12 +15,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.model.documents import DocumentChange
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.plugins import open_transport
 from taskmq.records import Failure, JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState

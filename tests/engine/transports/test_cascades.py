@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 from tests.engine.transports.redis.redis_tools import job, wanted
 
-from taskmq.envelope import Dependency
 from taskmq.errors import TransportUnavailable
+from taskmq.jobs.envelope import Dependency
 from taskmq.plugins import open_transport
 from taskmq.records import Failure, JobFilter
 from taskmq.testing import FakeClock

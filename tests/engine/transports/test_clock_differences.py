@@ -11,11 +11,11 @@ import redis
 from tests.waiting import wait_for
 
 from taskmq import App, Config, JobState, current_task
-from taskmq.clock import SystemClock, real_time
+from taskmq.base.clock import SystemClock, real_time
 from taskmq.errors import TransportUnavailable
-from taskmq.model.server_clock import MAX_AGE, ServerClock
 from taskmq.streams import Streams
 from taskmq.transport import Reservation
+from taskmq.transport.server_clock import MAX_AGE, ServerClock
 from taskmq.worker import Worker
 from taskmq.workflow import chain
 

@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 from tests.engine.transports.redis.redis_tools import job, wanted
 
-from taskmq.envelope import Dependency
 from taskmq.errors import TransportUnavailable
-from taskmq.model.limits import Limit
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.limits import Limit
 from taskmq.plugins import open_transport
 from taskmq.records import Failure, JobFilter
 from taskmq.testing import FakeClock

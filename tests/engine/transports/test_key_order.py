@@ -8,7 +8,7 @@ import pytest
 import redis
 from msgspec.structs import replace
 
-from taskmq.model.limits import Capacity, Limit, Unique
+from taskmq.jobs.limits import Capacity, Limit, Unique
 from taskmq.plugins import open_transport
 from taskmq.testing.conformance.subject import FAILURE, Subject
 from taskmq.transport import Ack, DeadLetter, Defer, RetryLater

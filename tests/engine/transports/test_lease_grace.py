@@ -8,10 +8,10 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config
-from taskmq.model.lease_grace import META_KEY, OWNER, RECONNECTED
 from taskmq.records import WorkerRecord
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, LeaseStatus, Reservation, Settled
+from taskmq.transport.lease_grace import META_KEY, OWNER, RECONNECTED
 
 LEASE, GRACE = 60, 20.0
 

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from taskmq.errors import ConfigError
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import JobFilter
 from taskmq.states import Event
 from taskmq.testing import FakeClock

@@ -17,9 +17,9 @@ import psycopg
 import pytest
 from tests import services
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.transport import Reservation, Transport
 

@@ -7,13 +7,13 @@ import msgspec
 import psycopg
 import pytest
 
-from taskmq.model.limits import Unique
-from taskmq.model.storage import RECHECK_AFTER
+from taskmq.jobs.limits import Unique
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.testing.conformance.subject import Subject, text
 from taskmq.transport import MAX_BATCH_BYTES, Ack, Delegate
+from taskmq.transport.storage import RECHECK_AFTER
 from taskmq.transports._sql_constants import MAX_UNNOTED
 from taskmq.transports.sqlite import retention
 

@@ -7,7 +7,7 @@ import pytest
 from tests.engine.transports.redis.redis_tools import job, wanted
 
 from taskmq.errors import IdempotencyConflict, TransportUnavailable
-from taskmq.model.limits import Unique
+from taskmq.jobs.limits import Unique
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter
 from taskmq.testing import FakeClock

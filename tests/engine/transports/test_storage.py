@@ -16,16 +16,16 @@ from taskmq import App, Config
 from taskmq.admin import finished_jobs
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.codec import Payload
-from taskmq.envelope import DAY, Dependency
-from taskmq.model import progress, workflow_plans
-from taskmq.model.limits import Fair, Limit, Unique
-from taskmq.model.storage import storage_usage_of
+from taskmq.jobs.envelope import DAY, Dependency
+from taskmq.jobs.limits import Fair, Limit, Unique
 from taskmq.plugins import open_transport
 from taskmq.records import Failure, JobFilter, WorkerRecord
 from taskmq.states import JobState
 from taskmq.testing import FakeClock
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import Ack, DeadLetter, Defer, RetryLater
+from taskmq.transport.documents import progress, workflow_plans
+from taskmq.transport.storage import storage_usage_of
 from taskmq.transports.sqlite import transport as sqlite_transport
 from taskmq.worker.leases import dead_workers
 from taskmq.worker.store.maintenance import OrphanedDocuments

@@ -4,9 +4,9 @@ import tracemalloc
 
 import pytest
 
+from taskmq.base.durations import parse_duration
 from taskmq.cli.main import main
-from taskmq.durations import parse_duration
-from taskmq.model.exact_numbers import MAX_DEPTH
+from taskmq.codec.exact_numbers import MAX_DEPTH
 from taskmq.web.submissions import COOKIE
 
 pytestmark = pytest.mark.unit

@@ -12,8 +12,9 @@ from tests.services.group import wait_until
 from celery import Celery
 from taskmq import ConfigError
 from taskmq.cli.main import main
-from taskmq.model import job_log_pruning, job_logs
 from taskmq.transport import Reservation
+from taskmq.transport.documents import job_logs
+from taskmq.worker.store import job_log_pruning
 
 PROJECT = """
 import os, time

@@ -12,8 +12,8 @@ from tests.engine.web.shop import MARKUP, make_shop
 
 from taskmq import App, Config, ConfigError
 from taskmq.cli.main import main
-from taskmq.envelope import load
 from taskmq.errors import TransportUnavailable
+from taskmq.jobs.envelope import load
 from taskmq.records import WorkerRecord
 from taskmq.testing import FakeClock
 from taskmq.web import User, create_app

@@ -14,12 +14,13 @@ from tests.services.group import wait_until
 from taskmq import Retry, current_task
 from taskmq.cli.main import main
 from taskmq.errors import StoreFull, TransportUnavailable
-from taskmq.model import declarations, job_log_pruning, job_logs
-from taskmq.model.job_logs import LogLine
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Reservation
+from taskmq.transport.documents import declarations, job_logs
+from taskmq.transport.documents.job_logs import LogLine
 from taskmq.worker import Worker
 from taskmq.worker.monitoring import job_logs as writing
+from taskmq.worker.store import job_log_pruning
 
 logger = logging.getLogger("shop")
 

@@ -7,8 +7,8 @@ import pytest
 
 from taskmq import App, Config
 from taskmq.errors import ConfigError
-from taskmq.model.event_source import JobEvent
 from taskmq.testing import FakeClock
+from taskmq.transport.event_source import JobEvent
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import JobData
 from taskmq.web.job_search import page_of_jobs

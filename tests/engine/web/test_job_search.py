@@ -5,9 +5,9 @@ import pytest
 from celery import Celery
 from taskmq import App, Config
 from taskmq.admin import jobs as admin
-from taskmq.model.scans import JobScan
 from taskmq.testing import FakeClock, TransportWrapper, worker_for
 from taskmq.transport import Reservation
+from taskmq.transport.scans import JobScan
 
 pytestmark = pytest.mark.rotate("url")
 

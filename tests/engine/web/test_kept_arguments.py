@@ -6,8 +6,8 @@ from tests.waiting import PATIENCE
 
 from taskmq import JobState, current_task
 from taskmq.cli.main import main
-from taskmq.envelope import has_arguments, load
 from taskmq.errors import DecodeError
+from taskmq.jobs.envelope import has_arguments, load
 from taskmq.transport import Ack, Reservation
 from taskmq.worker import Worker
 

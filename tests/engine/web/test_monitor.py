@@ -5,11 +5,11 @@ from itertools import permutations
 import pytest
 
 from taskmq import JobState
-from taskmq.history.report import Window, report_of
-from taskmq.model.event_source import JobEvent, WorkerEvent
-from taskmq.model.scans import JobScan
+from taskmq.admin.history.report import Window, report_of
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
+from taskmq.transport.event_source import JobEvent, WorkerEvent
+from taskmq.transport.scans import JobScan
 from taskmq.web.monitor import Monitor, recent_jobs
 from taskmq.web.monitor.state import ClusterState
 from taskmq.web.views.observed import worker_rows

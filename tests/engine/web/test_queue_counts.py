@@ -10,10 +10,10 @@ from starlette.testclient import TestClient
 
 from taskmq import App, Config, ConfigError
 from taskmq.admin.jobs import search
-from taskmq.model.scans import JobScan
 from taskmq.records import Failure
 from taskmq.testing import TransportWrapper
 from taskmq.transport import DeadLetter, Defer, Reservation, RetryLater
+from taskmq.transport.scans import JobScan
 from taskmq.web import create_app
 
 pytestmark = pytest.mark.rotate("app")

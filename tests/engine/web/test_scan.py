@@ -7,9 +7,9 @@ import pytest
 
 from taskmq import App, Config, JobState
 from taskmq.admin.jobs import search
-from taskmq.model.scans import JobScan
 from taskmq.testing import TransportWrapper, worker_for
 from taskmq.transport import Reservation
+from taskmq.transport.scans import JobScan
 
 
 @pytest.fixture(params=["memory", "sqlite", "redis", "redis_without_lua", "postgres"])

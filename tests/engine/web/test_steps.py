@@ -7,15 +7,15 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from taskmq import App, Config, JobState, ResultTimeout, current_task
+from taskmq.admin.history.report import Window, report_of
 from taskmq.admin.step_display import HIDDEN
 from taskmq.cli.main import main
 from taskmq.codec import Payload
 from taskmq.errors import StoreFull
-from taskmq.history.report import Window, report_of
-from taskmq.model import step_records
 from taskmq.observability.prometheus import WorkerMetrics
 from taskmq.testing import FakeClock, worker_for
 from taskmq.transport import Reservation
+from taskmq.transport.documents import step_records
 from taskmq.worker import Worker
 
 pytestmark = pytest.mark.rotate("url")

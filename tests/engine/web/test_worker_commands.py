@@ -10,9 +10,9 @@ from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.errors import TransportUnavailable
-from taskmq.model import worker_commands
-from taskmq.model.worker_commands import Command
 from taskmq.records import WorkerRecord
+from taskmq.transport.documents import worker_commands
+from taskmq.transport.documents.worker_commands import Command
 from taskmq.worker import Worker
 
 

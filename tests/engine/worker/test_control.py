@@ -14,7 +14,7 @@ from tests.launcher import run_command
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, current_task
-from taskmq.envelope import Dependency
+from taskmq.jobs.envelope import Dependency
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import MAX_YIELDS, Release, Reservation
 from taskmq.worker import Worker

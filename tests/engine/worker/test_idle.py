@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from taskmq import App, Config
-from taskmq.support.idle import IdleGate
+from taskmq.base.idle_calls import IdleGate
 from taskmq.worker.monitoring.heartbeat import Heartbeat, describe_worker
 
 pytestmark = pytest.mark.unit

@@ -7,7 +7,7 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, batch, current_task
-from taskmq.clock import SystemClock, boot_time, lease_clock
+from taskmq.base.clock import SystemClock, boot_time, lease_clock
 from taskmq.errors import TransportUnavailable
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Reservation

@@ -7,10 +7,10 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config
-from taskmq.context import TaskContext
-from taskmq.envelope import load
+from taskmq.base.threads.bounded_waits import call_or_abandon
 from taskmq.errors import TransportUnavailable
-from taskmq.support.bounded_waits import call_or_abandon
+from taskmq.jobs.envelope import load
+from taskmq.tasks.context import TaskContext
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Delivery, Reservation
 from taskmq.worker.leases.lease_renewal import RENEW_EVERY, LeaseKeeper

@@ -9,7 +9,7 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, JobState
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.errors import StoreCorrupt, StoreFull, TransportError, TransportUnavailable
 from taskmq.events import CollectingSink, TransportFailed
 from taskmq.testing.faults import FailAfter, FailBefore, FaultPlan, FaultyTransport

@@ -8,7 +8,7 @@ from tests.engine.transports.redis.redis_tools import job, wanted
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, JobState
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
 from taskmq.plugins import open_transport
 from taskmq.records import Failure

@@ -4,7 +4,7 @@ import pytest
 
 from taskmq import App, Config, ConfigError, QueueConfig, Rate
 from taskmq.call import Call
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Defer, Release, Reservation
 from taskmq.worker.flow.rate_limits import LONGEST_PERIOD, SHORTEST_PERIOD, Throttle

@@ -6,7 +6,7 @@ import pytest
 from tests.waiting import wait_for
 
 from taskmq import App, Config
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.errors import RejectJob, TransportError, TransportUnavailable
 from taskmq.records import Failure
 from taskmq.transport import Ack, DeadLetter, Defer

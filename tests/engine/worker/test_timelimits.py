@@ -7,8 +7,8 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, ConfigError
-from taskmq.context import current_task
-from taskmq.envelope import Envelope, load
+from taskmq.jobs.envelope import Envelope, load
+from taskmq.tasks.context import current_task
 from taskmq.worker import Worker
 
 Limits = tuple[float | None, float | None]

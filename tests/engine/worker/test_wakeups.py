@@ -9,9 +9,9 @@ from queue import SimpleQueue
 import pytest
 from tests.waiting import PATIENCE
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.testing.faults import FaultPlan, FaultyTransport
 from taskmq.transport import Transport
 from taskmq.transports.memory import MemoryTransport

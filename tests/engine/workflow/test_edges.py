@@ -13,7 +13,7 @@ from taskmq import App, Config, ConfigError, current_task
 from taskmq.config import QueueConfig
 from taskmq.errors import JobSkipped, PayloadUnavailable, RemoteError
 from taskmq.execution.builtin_tasks import COLLECT, MAP
-from taskmq.model.ids import origin_of
+from taskmq.jobs.ids import origin_of
 from taskmq.payloads import FilePayloadStore
 from taskmq.records import LostJob
 from taskmq.states import JobState

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from taskmq import App, Config, current_task
-from taskmq.model.workflow_plans import KIND, NODES
 from taskmq.testing import TransportWrapper, worker_for
+from taskmq.transport.documents.workflow_plans import KIND, NODES
 from taskmq.transports.sqlite import SqliteTransport
 from taskmq.workflow import Node, Workflow, WorkflowRun
 

@@ -10,11 +10,11 @@ import pytest
 
 from taskmq import App, Config, Retry, current_task
 from taskmq.errors import UnknownWorkflow
-from taskmq.model import workflow_plans
-from taskmq.model.workflow_plans import GRACE
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.testing import FakeClock, TransportWrapper, worker_for
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.documents.workflow_plans import GRACE
 from taskmq.workflow import Workflow, WorkflowRun, Workflows, WorkflowState
 
 S = JobState

@@ -16,7 +16,7 @@ from celery import chain, signals
 from celery._bridge.engine import engine_for
 from celery.exceptions import TaskRevokedError
 from taskmq import Dependency, JobState
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.testing import TransportWrapper
 from taskmq.worker import Worker

@@ -8,7 +8,7 @@ import pytest
 
 from celery import Celery
 from celery.exceptions import ImproperlyConfigured
-from taskmq.support.urls import normalized
+from taskmq.base.urls import normalized
 from taskmq.transports.redis.options import parse
 from taskmq_celery.configuration.engine_config import native_config
 

@@ -18,7 +18,7 @@ from tests.docs.pages import code_of
 from tests.services import Redis, SentinelSet, free_port
 from tests.waiting import wait_for
 
-from _taskmq_releases.settings import SETTINGS
+from taskmq.base.celery.settings import SETTINGS
 from taskmq_celery.configuration.checks import NOT_USED
 
 pytestmark = pytest.mark.integration

@@ -9,7 +9,7 @@ from pydantic import BaseModel
 from celery import signals
 from celery._bridge.engine import engine_for
 from celery.utils import functional
-from taskmq.masking.parameters import parameters_of
+from taskmq.admin.masking.parameters import parameters_of
 
 if TYPE_CHECKING:
     from decimal import Decimal

@@ -15,9 +15,10 @@ from celery import Celery
 from celery._bridge.app.kombu_filesystem import hide_unfinished_files
 from celery._bridge.publishing.message_publishing import as_operational_error
 from celery.concurrency import prefork
+from taskmq.base import warn_once
+from taskmq.base.drivers import django_private
+from taskmq.base.imports import Library
 from taskmq.errors import ConfigError
-from taskmq.support import django_private, warn_once
-from taskmq.support.imports import Library
 from taskmq_celery import gcs_private, gevent_private, kombu_private, redis_private
 
 pytestmark = pytest.mark.unit

@@ -19,7 +19,7 @@ from celery import signals
 from celery._bridge.engine import engine_for
 from celery.exceptions import AlwaysEagerIgnored, ImproperlyConfigured, QueueNotFound
 from taskmq.compat import ConvertedApp
-from taskmq.envelope import Envelope, load
+from taskmq.jobs.envelope import Envelope, load
 
 pytestmark = pytest.mark.unit
 

@@ -15,7 +15,7 @@ from kombu.entity import Exchange, Queue
 from celery import Celery, signals
 from celery._bridge.engine import engine_for
 from celery.app.amqp import AMQP
-from taskmq.envelope import Envelope, load
+from taskmq.jobs.envelope import Envelope, load
 
 pytestmark = pytest.mark.unit
 

@@ -11,7 +11,7 @@ from celery._bridge.control.beat_state import KIND
 from celery._bridge.engine import engine_for
 from celery.beat import BeatLazyFunc
 from celery.schedules import crontab
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
 
 DAILY, DAY = crontab("0", "6"), 86_400
 INSTANCES = {

@@ -18,7 +18,7 @@ from celery._bridge.engine import engine_for
 from celery.beat import PersistentScheduler
 from celery.schedules import crontab
 from taskmq.errors import SchemaMismatch
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
 
 EVERY_MINUTE = crontab()
 

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from taskmq import App, Config
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.web.job_data import JobData
 from taskmq.web.monitor.state import ClusterState
 from taskmq_celery.wire.monitoring.messages import read_event

@@ -5,8 +5,8 @@ from contextlib import closing
 import pytest
 from tests.waiting import PATIENCE
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import VERSION, Envelope, seal
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import VERSION, Envelope, seal
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter
 from taskmq.transport import Ack, Reservation, Settled

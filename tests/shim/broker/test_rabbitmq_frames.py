@@ -10,7 +10,7 @@ import kombu
 import pytest
 from amqp.transport import TCPTransport
 
-from taskmq.support.amqp_frames import FrameReader
+from taskmq.base.drivers.amqp_frames import FrameReader
 from taskmq_celery.wire.broker.drivers.rabbitmq.frames import (
     MAX_BYTES,
     read_deliveries,

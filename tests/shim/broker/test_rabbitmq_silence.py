@@ -11,7 +11,7 @@ from taskmq.cli.probe import ask
 pytestmark = pytest.mark.integration
 
 LARGE = "x" * 40_000
-SHORT_SILENCE = "from taskmq.support import amqp_frames; amqp_frames.MAX_SILENCE = 2"
+SHORT_SILENCE = "from taskmq.base.drivers import amqp_frames; amqp_frames.MAX_SILENCE = 2"
 STUCK_READ = """
 from taskmq_celery.wire.broker.drivers.rabbitmq.consumers import Consumers
 

@@ -11,8 +11,8 @@ from celery._bridge.engine import engine_for
 from celery._bridge.execution import resuming
 from celery.exceptions import ChordError, Ignore
 from taskmq.errors import TransportUnavailable
-from taskmq.model import step_records
 from taskmq.records import JobFilter
+from taskmq.transport.documents import step_records
 from taskmq.worker import Worker
 from taskmq_celery.wire.job_pages import UNFINISHED
 

@@ -14,9 +14,9 @@ from celery._bridge.execution.dropped_tasks import report_skipped
 from celery.exceptions import BackendError, ChordError
 from celery.result import AsyncResult, ResultSet
 from taskmq import JobState
-from taskmq.envelope import load
-from taskmq.model.revival import revive, unmet
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
+from taskmq.transport.revival import revive, unmet
 from taskmq.worker import Worker
 from taskmq_celery.message import FOLLOWERS
 from taskmq_celery.wire.merged import MergedTransport

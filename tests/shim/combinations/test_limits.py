@@ -7,7 +7,7 @@ from celery import Celery, chain, chord, signals
 from celery._bridge.engine import engine_for
 from celery.contrib.testing.worker import start_worker
 from taskmq import JobState
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.transport import Ack, Reservation
 from taskmq_celery.configuration.worker_rates import worker_rate

@@ -8,7 +8,7 @@ from celery import Celery, chain, chord, group, signals
 from celery._bridge.engine import engine_for
 from celery.contrib.testing.worker import start_worker
 from celery.exceptions import ImproperlyConfigured
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 
 REFUSALS = (ImproperlyConfigured, taskmq.ConfigError)

@@ -10,7 +10,7 @@ from celery import Celery
 from celery._bridge.control.beat_state import LastRuns
 from celery.beat import ScheduleEntry
 from taskmq import App, Config
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 from taskmq.schedule import every
 from taskmq.scheduler import SCHEDULE, Scheduler

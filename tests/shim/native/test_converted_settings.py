@@ -9,10 +9,10 @@ import pytest
 from kombu import Queue
 from kombu.common import Broadcast
 
-from _taskmq_releases.settings import NEW_NAMES, OLD_NAMES, SETTINGS, WITHOUT_DEFAULT
 from celery import Celery
 from celery.schedules import crontab, schedule
 from taskmq import ConfigError
+from taskmq.base.celery.settings import NEW_NAMES, OLD_NAMES, SETTINGS, WITHOUT_DEFAULT
 from taskmq.compat import ConvertedApp, celery_result, celery_submit, setting_names
 from taskmq.schedule import cron, every
 from taskmq.testing import worker_for

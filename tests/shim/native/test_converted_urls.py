@@ -3,8 +3,8 @@
 import pytest
 
 from taskmq import ConfigError
+from taskmq.base.warn_once import warned
 from taskmq.compat import ConvertedApp
-from taskmq.support.warn_once import warned
 from taskmq.transports.amqp.options import parse as parse_amqp
 from taskmq.transports.redis.options import parse
 

@@ -6,7 +6,7 @@ import pytest
 
 from celery import Celery
 from celery._bridge.native.options import policy_needs_store, task_options
-from taskmq.model.policy import TaskPolicy
+from taskmq.jobs.policy import TaskPolicy
 
 pytestmark = pytest.mark.unit
 

@@ -3,12 +3,12 @@
 import pytest
 from kombu import Queue
 
-from _taskmq_releases.settings import SETTINGS
 from celery import chord, group, signals
 from celery._bridge.publishing.route import Form
 from celery.backends.redis import RedisBackend
 from celery.canvas import allow_list
 from celery.canvas.route import route_of_canvas
+from taskmq.base.celery.settings import SETTINGS
 
 
 def tasks_of(app, **options):

@@ -7,7 +7,7 @@ import pytest
 
 from celery import Celery
 from celery._bridge.engine import engine_for
-from taskmq.clock import SystemClock, real_time
+from taskmq.base.clock import SystemClock, real_time
 from taskmq.transport import Reservation
 from taskmq.worker import Worker
 

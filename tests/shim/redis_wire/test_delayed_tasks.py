@@ -15,11 +15,11 @@ from taskmq.admin.process_liveness import mark_of_this_process
 from taskmq.admin.steps import run_now
 from taskmq.codec import Payload
 from taskmq.errors import TransportUnavailable
-from taskmq.model.deliveries import INDEFINITELY
+from taskmq.jobs.deliveries import INDEFINITELY
 from taskmq.records import Failure, WorkerRecord
 from taskmq.transport import Ack, Defer, Nack, Release, Reservation, RetryLater
-from taskmq.transports.redis import requeue
 from taskmq.transports.redis import transport as redis_transport
+from taskmq.transports.redis.lists import requeue
 from taskmq.transports.redis.server import Server
 from taskmq_celery.wire.messages import parse_payload, timestamp
 from taskmq_celery.wire.placeholder import PLACEHOLDER_TAG

@@ -13,9 +13,9 @@ from celery import chain, chord
 from celery.contrib import migrate
 from taskmq.admin.steps import RUN_NOW, was_run_now
 from taskmq.codec import Payload
-from taskmq.model import step_records as records
 from taskmq.records import Failure
 from taskmq.transport import Ack, Defer, RetryLater
+from taskmq.transport.documents import step_records as records
 from taskmq_celery.wire.messages import parse_payload
 from taskmq_celery.wire.placeholder import PLACEHOLDER
 

@@ -8,11 +8,10 @@ from types import SimpleNamespace
 import pytest
 from tests.waiting import wait_for
 
-from taskmq.envelope import VERSION, Envelope, seal
-from taskmq.model import server_clock
+from taskmq.jobs.envelope import VERSION, Envelope, seal
 from taskmq.records import Failure
-from taskmq.transport import MAX_BATCH_BYTES, Ack, Defer, Release, RetryLater
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transport import MAX_BATCH_BYTES, Ack, Defer, Release, RetryLater, server_clock
+from taskmq.transports.redis.lists.inbound import InboundStore
 
 pytestmark = pytest.mark.integration
 

@@ -13,7 +13,7 @@ from celery import chord, group
 from celery._bridge.engine import engine_for
 from celery.exceptions import Ignore
 from taskmq import JobState
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.records import JobFilter
 from taskmq.transport import Ack, DeadLetter, Defer, Release
 from taskmq.worker import Worker

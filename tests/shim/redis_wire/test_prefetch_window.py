@@ -8,8 +8,8 @@ from tests.waiting import wait_for
 
 from celery import chord
 from taskmq import ConfigError, Rate
-from taskmq.envelope import VERSION, Envelope, seal
 from taskmq.errors import TransportUnavailable
+from taskmq.jobs.envelope import VERSION, Envelope, seal
 from taskmq.transport import Ack, Defer, Expire, Release, Reservation, Revoke
 from taskmq_celery.wire.redis.prefetch_window import VERIFY_INTERVAL, PrefetchWindow
 

@@ -14,8 +14,8 @@ from taskmq.codec import Payload
 from taskmq.errors import TransportUnavailable
 from taskmq.records import Failure
 from taskmq.transport import Ack, Defer, LeaseStatus, Reservation, RetryLater, Settled
-from taskmq.transports.redis import recovery
-from taskmq.transports.redis.copies import Copies
+from taskmq.transports.redis.lists import recovery
+from taskmq.transports.redis.lists.copies import Copies
 from taskmq.transports.redis.server import Server
 from taskmq.transports.redis.transport import RedisTransport
 

@@ -2,7 +2,7 @@
 
 from celery import Celery
 from celery._bridge.engine import engine_for
-from taskmq.model.scans import JobScan, scan_of
+from taskmq.transport.scans import JobScan, scan_of
 
 
 def test_stored_jobs_are_listed_newest_first(redis_url):

@@ -8,8 +8,8 @@ import pytest
 from taskmq.admin.jobs import search
 from taskmq.execution.executor import Outcome
 from taskmq.execution.timings import add_times
-from taskmq.model.scans import JobScan
 from taskmq.transport import Ack
+from taskmq.transport.scans import JobScan
 from taskmq_celery.wire.send_time import sent_at, stamp
 
 BODY = [["x"], {}, {}]

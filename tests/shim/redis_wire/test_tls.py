@@ -14,8 +14,8 @@ from tests.waiting import wait_for_success
 
 from celery._bridge.control.doctor import examine
 from taskmq import ConfigError
+from taskmq.base.drivers.redis_tls import verified
 from taskmq.errors import TransportUnavailable
-from taskmq.support.redis_tls import verified
 
 pytestmark = pytest.mark.integration
 OTHER_NAME = "127.0.0.2"

@@ -9,7 +9,6 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import Celery, shared_task
 from celery._bridge.control.doctor import examine
 from celery.events import dispatcher, receiver
@@ -17,6 +16,7 @@ from celery.schedules import crontab
 from celery.utils.time import adjust_timestamp
 from celery.worker import WorkController
 from taskmq import ConfigError
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.compat import ConvertedApp, celery_chain, celery_crontab, celery_options
 from taskmq.workflow import chord, group
 

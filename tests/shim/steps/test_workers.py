@@ -9,8 +9,8 @@ from tests.waiting import PATIENCE, wait_for
 import taskmq
 from celery import chord, signals
 from celery.exceptions import TaskRevokedError
-from taskmq.envelope import load
 from taskmq.errors import JobFinished, UnknownJob
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
 
 pytestmark = pytest.mark.integration

@@ -18,7 +18,7 @@ MANUAL = Path(__file__).parents[3] / "docs/explanation/worker.md"
 SABOTAGE = """
 import json, os, signal, threading, time
 from wsgiref.simple_server import WSGIServer
-from taskmq.support.supervision import SupervisedThread
+from taskmq.base.threads.supervision import SupervisedThread
 
 def list_threads(*_):
     others = [each for each in threading.enumerate() if each is not threading.main_thread()]

@@ -13,7 +13,7 @@ if STORE_URL != DATABASE_URL:
     os.environ["TASKMQ_OUTBOX"] = DATABASE_URL
     # The keys of relayed jobs are kept for an hour, and no setting changes that. A run of an hour
     # would end before the first of them is deleted.
-    mock.patch("taskmq.outbox.outbox.REPEAT_WINDOW", OUTBOX_KEY_TTL).start()
+    mock.patch("taskmq.client.outbox.outbox.REPEAT_WINDOW", OUTBOX_KEY_TTL).start()
 
 if USE_CELERY:
     CELERY_BROKER_URL = STORE_URL

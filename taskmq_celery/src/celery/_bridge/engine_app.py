@@ -14,13 +14,13 @@ from kombu.serialization import registry
 from msgspec.structs import replace
 
 import taskmq
-from _taskmq_first_use import driver_imports
 from celery._bridge.app.operator_ports import CeleryOperatorPorts
 from celery._bridge.app.task_decorators import check_decorators
 from celery.local import Proxy
 from taskmq import errors
+from taskmq.base.first_use import driver_imports
 from taskmq.frontend.tasks import STEP_TASKS, Runtime
-from taskmq.model.key_scopes import undeclared_headers
+from taskmq.jobs.key_scopes import undeclared_headers
 from taskmq_celery.codec import codec_name, kombu_codecs
 from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config

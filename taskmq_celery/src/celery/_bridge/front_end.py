@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from billiard.exceptions import SoftTimeLimitExceeded
 
 import taskmq
-from _taskmq_releases import Choice, follows_5_6
 from taskmq import current_task, errors
-from taskmq.envelope import Envelope
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.frontend.tasks import AfterCommit, FrontEnd
+from taskmq.jobs.envelope import Envelope
 from taskmq.records import Failure, JobRecord, Loss
 from taskmq.transport import Delivery
 from taskmq_celery.encoded_failures import encode_failure, hiding_serializer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from taskmq.support.supervision import (
+from taskmq.base.threads.supervision import (
     PartFailed,
     SupervisedThread,
     report_failure,

@@ -15,11 +15,10 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.trace import StatusCode, Tracer
 
-from _taskmq_signatures import signature_of
 from celery import signals
 from celery._bridge.native.options import needs_store
 from taskmq import App, Call, current_task
-from taskmq.envelope import load
+from taskmq.base.introspection.signatures import signature_of
 from taskmq.errors import HardTimeLimit
 from taskmq.frontend.tracing import (
     FlushSpans,
@@ -33,7 +32,8 @@ from taskmq.frontend.tracing import (
     start_producer_span,
 )
 from taskmq.hooks import WorkerHook
-from taskmq.model.deliveries import Outcome
+from taskmq.jobs.deliveries import Outcome
+from taskmq.jobs.envelope import load
 from taskmq.transport import DeadLetter, Delegate, Nack, RetryLater, Settlement
 from taskmq_celery.execution.received_job import ReceivedJob
 

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Any
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution.custom_strategies import TakenJobs
 from taskmq import App, Config, Rate
+from taskmq.base.celery.start_method import start_method_of_billiard
+from taskmq.base.environment import variable_value
 from taskmq.errors import ConfigError, TransportError
 from taskmq.frontend.workers import (
     LIBRARIES,
@@ -26,8 +28,6 @@ from taskmq.frontend.workers import (
     is_patched,
 )
 from taskmq.hooks import MOST_HELD, WorkerHook
-from taskmq.support.environment import variable_value
-from taskmq.support.start_method import start_method_of_billiard
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.message import limits

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 import taskmq_celery  # noqa: F401  # keeps the old paths of moved modules importable
-from _taskmq_releases import follows_5_7
 from celery import _state
 from celery._state import app_or_default, disable_trace, enable_trace
 from celery.local import Proxy
+from taskmq.base.celery.releases import follows_5_7
 
 from .base import Celery
 

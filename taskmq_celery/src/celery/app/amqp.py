@@ -15,8 +15,6 @@ from kombu import pools
 from kombu.entity import Exchange, Queue
 from kombu.messaging import Consumer, Producer
 
-from _taskmq_first_use import cached_property
-from _taskmq_signatures import signature_of
 from celery._bridge.execution.retry_events import has_sent_event
 from celery._bridge.publishing.message_builder import arguments_of
 from celery._bridge.publishing.pooled_producer import PooledProducer
@@ -29,6 +27,8 @@ from celery._bridge.publishing.sending import send_task_message
 from celery.utils.nodenames import anon_nodename
 from celery.utils.saferepr import saferepr
 from celery.utils.time import maybe_iso8601
+from taskmq.base.first_use import cached_property
+from taskmq.base.introspection.signatures import signature_of
 from taskmq_celery.wire.kombu_connection import Connection
 
 from . import routes

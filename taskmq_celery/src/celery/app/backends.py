@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
 
-from _taskmq_first_use import driver_imports
 from celery._bridge.app.configured import properly_configured
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.imports import load_extension_class_names
+from taskmq.base.first_use import driver_imports
 from taskmq_celery.configuration.cluster_urls import is_cluster
 from taskmq_celery.configuration.engine_config import is_native, is_wanted
 

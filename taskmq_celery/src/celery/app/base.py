@@ -18,7 +18,6 @@ from kombu.clocks import LamportClock
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.uuid import uuid
 
-from _taskmq_first_use import SetupLock, cached_property
 from celery import _providers
 from celery._bridge.app.connections import Connected
 from celery._bridge.app.engine_access import HasEngine
@@ -41,6 +40,7 @@ from celery._state import (
 from celery.local import PromiseProxy, Subscriptable
 from celery.utils.dispatch import Signal
 from celery.utils.time import timezone, to_utc
+from taskmq.base.first_use import SetupLock, cached_property
 
 from . import builtins  # noqa: F401  # registers the built-in tasks
 from .configuration import Configured

@@ -6,10 +6,10 @@ import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_first_use import cached_property
 from celery.exceptions import ImproperlyConfigured
 from celery.loaders import get_loader_cls
 from celery.utils.dispatch import Signal
+from taskmq.base.first_use import cached_property
 
 from .utils import Settings, Source
 

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any
 from kombu import pidbox
 from kombu.matcher import match
 
-from _taskmq_first_use import cached_property
 from celery._bridge.app.configured import properly_configured
 from celery._bridge.control.revocation import revoke, revoke_stamped
 from celery._bridge.engine import purge
 from celery.exceptions import DuplicateNodenameWarning, ImproperlyConfigured
 from celery.platforms import signals as os_signals
 from celery.utils.text import pluralize
+from taskmq.base.first_use import cached_property
 from taskmq_celery import kombu_private
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.configuration.switches import is_exclusive, is_on

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 from kombu.utils.imports import symbol_by_name
 
-from _taskmq_first_use import SetupLock, cached_property
-from _taskmq_signatures import annotations_of
 from celery._state import _announce_app_finalized, _taskmq_options_seen
 from celery.local import PromiseProxy, maybe_evaluate
 from celery.utils.dispatch import Signal
 from celery.utils.imports import gen_task_name
+from taskmq.base.first_use import SetupLock, cached_property
+from taskmq.base.introspection.signatures import annotations_of
 
 from .annotations import prepare as prepare_annotations
 from .autoretry import add_autoretry_behaviour

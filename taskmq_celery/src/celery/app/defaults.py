@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, ClassVar, NamedTuple
 
-from _taskmq_releases.settings import LOG_FORMAT, NEW_NAMES, OLD_NAMES, SETTINGS, TASK_LOG_FORMAT
 from celery.utils.serialization import strtobool as strtobool
+from taskmq.base.celery.settings import LOG_FORMAT, NEW_NAMES, OLD_NAMES, SETTINGS, TASK_LOG_FORMAT
 
 __all__ = ("NAMESPACES", "Option", "find", "flatten")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from _taskmq_first_use import cached_property
+from taskmq.base.first_use import cached_property
 from taskmq_celery.configuration.broker_urls import carries_control
 
 __all__ = ("Events",)

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, cast
 
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.execution.coroutines import in_thread
 from celery._bridge.publishing.message_builder import INDEPENDENT
 from celery._state import get_current_worker_task
 from celery.exceptions import AlwaysEagerIgnored
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 if TYPE_CHECKING:
     from celery.result import AsyncResult

@@ -14,7 +14,6 @@ from kombu.exceptions import OperationalError
 from kombu.serialization import dumps, loads
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._bridge.execution.context import Context
 from celery._bridge.execution.coroutines import current_run, defer_if_on_loop, in_thread
@@ -28,6 +27,7 @@ from celery.utils.imports import appstr, instantiate
 from celery.utils.serialization import raise_with_context
 from celery.utils.task_stacks import TaskStack
 from celery.utils.threads import LocalStack
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.execution.request_state import PENDING_RETRY
 
 from .annotations import resolve_all as resolve_all_annotations

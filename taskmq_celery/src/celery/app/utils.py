@@ -16,13 +16,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMappin
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_first_use import SetupLock
-from _taskmq_releases import SETTING, VARIABLE, Choice, follows_5_6
-from _taskmq_releases.lookup import NOT_FOUND, WrittenSettings, namespace_prefix
-from _taskmq_releases.settings import NEW_NAMES, OLD_NAMES, SETTINGS, WITHOUT_DEFAULT
 from celery._bridge.app.redact import MASK, sanitize_url, without_secrets
 from celery._bridge.app.url_passwords import with_escaped_passwords
 from celery.utils.imports import appstr
+from taskmq.base.celery.releases import SETTING, VARIABLE, Choice, follows_5_6
+from taskmq.base.celery.setting_lookup import NOT_FOUND, WrittenSettings, namespace_prefix
+from taskmq.base.celery.settings import NEW_NAMES, OLD_NAMES, SETTINGS, WITHOUT_DEFAULT
+from taskmq.base.first_use import SetupLock
 
 from .defaults import find, searchresult
 

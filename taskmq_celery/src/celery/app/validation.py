@@ -14,9 +14,9 @@ from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_signatures import annotations_of, signature_of
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.annotations import annotation_issubclass, get_optional_arg
+from taskmq.base.introspection.signatures import annotations_of, signature_of
 
 if TYPE_CHECKING:
     from .base import Celery

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from types import MethodType
 from typing import Any
 
-from _taskmq_signatures import signature_of
+from taskmq.base.introspection.signatures import signature_of
 
 __all__ = ("takes_new_style",)
 

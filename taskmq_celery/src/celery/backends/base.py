@@ -27,7 +27,6 @@ from kombu.serialization import prepare_accept_content
 from kombu.serialization import registry as serializer_registry
 from kombu.utils.functional import LRUCache
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states as states
 from celery._bridge.app.redact import mask_url
 from celery._state import get_current_task
@@ -35,6 +34,7 @@ from celery.canvas import group, maybe_signature
 from celery.exceptions import ImproperlyConfigured, TimeoutError
 from celery.result import GroupResult, allow_join_result
 from celery.utils.collections import BufferMap
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.kombu_private import encoders
 
 from .chords import (

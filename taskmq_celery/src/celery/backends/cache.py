@@ -15,9 +15,9 @@ from kombu.utils.encoding import bytes_to_str
 from kombu.utils.functional import LRUCache
 from kombu.utils.objects import cached_property
 
-from _taskmq_releases import Choice, follows_5_6
 from celery.exceptions import CDeprecationWarning, ImproperlyConfigured
 from celery.utils.log import get_logger
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .base import KeyValueStoreBackend
 from .drivers import optional_module

@@ -12,7 +12,6 @@ from kombu.utils.encoding import bytes_to_str
 from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._bridge.execution.context import Context
 from celery._bridge.execution.outages import reraise_outage
@@ -22,6 +21,7 @@ from celery.canvas.walking import all_tasks, header_of, is_canvas, last_tasks
 from celery.exceptions import ChordError, NotRegistered
 from celery.result import allow_join_result
 from celery.utils.log import get_logger
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.execution.request_state import FROM_MESSAGE
 from taskmq_celery.execution.shutdown_deadline import can_requeue
 

@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 
 from kombu.utils.url import url_to_parts
 
-from _taskmq_late_binding import sleep, time
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import get_logger
+from taskmq.base.late_binding import sleep, time
 
 from .base import KeyValueStoreBackend
 from .drivers import optional_module, optional_names, require

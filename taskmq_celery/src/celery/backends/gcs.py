@@ -16,11 +16,11 @@ from typing import Any
 from kombu.utils.encoding import bytes_to_str
 from kombu.utils.url import url_to_parts
 
-from _taskmq_late_binding import getpid
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError, ImproperlyConfigured
 from celery.result import GroupResult, allow_join_result
 from celery.utils.log import get_logger
+from taskmq.base.late_binding import getpid
 from taskmq_celery.execution.shutdown_deadline import can_requeue
 from taskmq_celery.gcs_private import http_sessions
 

@@ -7,10 +7,10 @@ from typing import Any
 
 from kombu.utils.encoding import bytes_to_str, ensure_bytes
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery.result import result_from_tuple
 from celery.result.timeouts import effective_timeout
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .records import Records
 

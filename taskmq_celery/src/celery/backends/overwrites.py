@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._state import get_current_task
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 __all__ = ("SuccessOverwrites", "replaces_success")
 

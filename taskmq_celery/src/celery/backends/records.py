@@ -13,7 +13,6 @@ from billiard.einfo import ExceptionInfo
 from kombu.serialization import dumps, loads
 from kombu.utils.encoding import ensure_bytes
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._bridge.execution.context import Context
 from celery._state import get_current_task
@@ -21,6 +20,7 @@ from celery.exceptions import BackendGetMetaError, BackendStoreError, TaskRevoke
 from celery.result import ResultBase
 from celery.utils.log import get_logger
 from celery.utils.time import get_exponential_backoff_interval
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.execution.request_state import FROM_MESSAGE
 
 from .django_connections import reconnecting

@@ -28,7 +28,7 @@ from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigure
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds
 from celery.versions import __version__
-from taskmq.support.package_data import read_text
+from taskmq.base.package_data import read_text
 from taskmq_celery.execution.shutdown_deadline import can_requeue
 
 from . import base, redis_transactions

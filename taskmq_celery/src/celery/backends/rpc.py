@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from kombu import entity, messaging
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._bridge.execution.context import is_from_message
 from celery._bridge.publishing.reply_queues import is_shim_caller
@@ -22,6 +21,7 @@ from celery._bridge.results import records
 from celery._state import get_current_task, task_join_will_block
 from celery.result.polling import FIRST_PAUSE, SHORT_TIMEOUT, engine_wakeups, pauses
 from celery.utils.log import get_logger
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.wire.mode import names_store
 from taskmq_celery.wire.transient_queues import refuses_transient_queues
 

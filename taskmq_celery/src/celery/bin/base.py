@@ -15,7 +15,6 @@ from kombu.exceptions import OperationalError
 from kombu.utils.json import dumps
 from kombu.utils.objects import cached_property
 
-from _taskmq_signatures import signature_of
 from celery._state import get_current_app
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_UNAVAILABLE
@@ -23,6 +22,7 @@ from celery.signals import user_preload_options
 from celery.utils.log import mlevel as mlevel
 from celery.utils.text import indent
 from celery.utils.time import maybe_iso8601 as maybe_iso8601
+from taskmq.base.introspection.signatures import signature_of
 
 from .types import (
     COMMA_SEPARATED_LIST,

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import click
 
-from _taskmq_releases.settings import NEW_NAMES
 from celery.bin.base import CeleryCommand, CLIContext, handle_preload_options, option
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE
+from taskmq.base.celery.settings import NEW_NAMES
 
 __all__ = ["settings", "upgrade"]
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-import _taskmq_releases as releases
 from celery import concurrency
 from celery.bin.base import (
     COMMA_SEPARATED_LIST,
@@ -28,6 +27,7 @@ from celery.bin.types import Autoscale as Autoscale
 from celery.exceptions import CeleryCommandException, SecurityError
 from celery.platforms import EX_FAILURE, IS_WINDOWS
 from celery.utils.nodenames import default_nodename, host_format, node_format
+from taskmq.base.celery import releases
 
 __all__ = ["worker"]
 

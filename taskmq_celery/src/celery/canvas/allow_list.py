@@ -12,11 +12,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_releases import Choice, follows_5_6
-from _taskmq_releases.settings import SETTINGS
 from celery._bridge.publishing.hooks import app_hook, task_hook
 from celery._bridge.publishing.served_queues import missing_worker
 from celery.utils.sequences import is_concrete
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.celery.settings import SETTINGS
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.graph.signatures import GROUP, listed
 

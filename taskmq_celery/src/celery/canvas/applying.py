@@ -6,11 +6,11 @@ from typing import Any
 
 from kombu.utils.functional import maybe_list
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.publishing.route import Form, as_steps, in_messages
 from celery._state import get_current_worker_task
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .countdowns import pass_countdown_to_bodies
 from .messages import publish_messages

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.functional import maybe_list
 
-from _taskmq_releases import Choice, follows_5_6
 from celery.utils.functional import is_list
 from celery.utils.text import remove_repeating_from_task
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .applying import app_of, apply_steps, first_of, launch, with_header_as_parent
 from .signatures import Signature, maybe_signature

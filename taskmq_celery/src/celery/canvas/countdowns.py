@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery.utils.sequences import is_concrete
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .signatures import Signature
 

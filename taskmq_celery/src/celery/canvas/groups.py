@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from kombu.utils.functional import fxrange, maybe_list
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import Choice, follows_5_6
 from celery.utils.abstract import CallableSignature
 from celery.utils.sequences import is_concrete, regen
 from celery.utils.text import remove_repeating_from_task
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .applying import app_of, launch, unwrap_single
 from .signatures import Signature, maybe_signature

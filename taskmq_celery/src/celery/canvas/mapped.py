@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.app.option_checks import check_mappable
 from celery.utils.functional import chunks as _chunks
 from celery.utils.sequences import regen
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .groups import group
 from .signatures import Signature, signature

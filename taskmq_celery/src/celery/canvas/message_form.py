@@ -17,8 +17,8 @@ from uuid import NAMESPACE_OID, uuid5
 
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import Choice, follows_5_6
 from celery.utils.sequences import is_concrete
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.graph.signatures import (
     CHAIN,
     CHORD,

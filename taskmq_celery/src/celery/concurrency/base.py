@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from billiard.einfo import ExceptionInfo
 from billiard.exceptions import WorkerLostError
 
-import _taskmq_late_binding as late_binding
-from _taskmq_late_binding import monotonic
-from _taskmq_releases import Choice, follows_5_6
 from celery.exceptions import WorkerShutdown, WorkerTerminate, reraise
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.timer2 import Timer
+from taskmq.base import late_binding
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.late_binding import monotonic
 
 if TYPE_CHECKING:
     from celery.app.base import Celery

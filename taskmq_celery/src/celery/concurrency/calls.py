@@ -25,10 +25,10 @@ from typing import Any
 from billiard.einfo import ExceptionInfo
 from billiard.exceptions import WorkerLostError
 
-from _taskmq_late_binding import monotonic
 from celery._bridge.bounded_waits import UNWIND_GRACE, has_exited, reap
 from celery._bridge.supervision import watch
 from celery.utils.log import get_logger
+from taskmq.base.late_binding import monotonic
 
 from .base import accepting
 

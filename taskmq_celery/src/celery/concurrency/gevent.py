@@ -10,8 +10,8 @@ from typing import Any
 
 from kombu.asynchronous import timer
 
-from _taskmq_late_binding import monotonic
 from celery._bridge.worker import lacks_patches
+from taskmq.base.late_binding import monotonic
 from taskmq_celery.gevent_private import semaphore_of
 
 from . import thread

@@ -12,8 +12,8 @@ from docutils import nodes
 from sphinx.domains.python import PyFunction
 from sphinx.ext.autodoc import FunctionDocumenter
 
-from _taskmq_signatures import signature_of
 from celery.app.task import BaseTask
+from taskmq.base.introspection.signatures import signature_of
 
 __all__ = ("TaskDirective", "TaskDocumenter", "setup")
 

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from kombu.messaging import Producer
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._state import app_or_default
 from celery.utils.nodenames import anon_nodename
 from celery.utils.time import utcoffset
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .event import EVENT_EXCHANGE_NAME, Event, get_exchange, group_from

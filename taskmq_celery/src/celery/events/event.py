@@ -8,7 +8,7 @@ from typing import Any
 
 from kombu.entity import Exchange
 
-import _taskmq_late_binding as late_binding
+from taskmq.base import late_binding
 
 __all__ = ("Event", "event_exchange", "get_exchange", "group_from")
 

@@ -11,11 +11,11 @@ from kombu.entity import Queue
 from kombu.mixins import ConsumerMixin
 from kombu.utils.uuid import uuid
 
-import _taskmq_late_binding as late_binding
-from _taskmq_releases import Choice, follows_5_6
 from celery._state import app_or_default
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import adjust_timestamp, utcoffset
+from taskmq.base import late_binding
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.configuration.switches import is_exclusive
 from taskmq_celery.wire.transient_queues import ListenerQueue
 

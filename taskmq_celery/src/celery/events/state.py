@@ -22,8 +22,8 @@ from weakref import WeakSet, ref
 from kombu.clocks import timetuple
 from kombu.utils.functional import LRUCache
 
-from _taskmq_late_binding import time
 from celery import states
+from taskmq.base.late_binding import time
 
 __all__ = ("State", "Task", "Worker", "heartbeat_expires")
 

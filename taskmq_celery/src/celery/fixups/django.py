@@ -19,12 +19,12 @@ from uuid import uuid4
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.objects import cached_property
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import _state, signals
 from celery.app.base import Celery
 from celery.exceptions import FixupWarning
 from celery.local import maybe_evaluate
 from celery.utils.log import get_logger
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 __all__ = ("DjangoFixup", "fixup")
 

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from types import MappingProxyType
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery.exceptions import TaskRevokedError
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from .blocking import assert_will_not_block
 from .single import AsyncResult

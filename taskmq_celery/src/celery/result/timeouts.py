@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._state import app_or_default
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 __all__ = ("effective_timeout",)
 

@@ -19,7 +19,7 @@ from kombu.utils.functional import (
     memoize,
 )
 
-from _taskmq_signatures import signature_of
+from taskmq.base.introspection.signatures import signature_of
 
 from .sequences import regen
 

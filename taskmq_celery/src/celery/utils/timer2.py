@@ -17,8 +17,8 @@ from typing import Any
 from kombu.asynchronous.timer import Entry, logger, to_timestamp
 from kombu.asynchronous.timer import Timer as Schedule
 
-from _taskmq_late_binding import sleep
 from celery.utils.shutdown_requests import shutdown_on_exit
+from taskmq.base.late_binding import sleep
 
 __all__ = ("Entry", "Schedule", "Timer", "to_timestamp")
 

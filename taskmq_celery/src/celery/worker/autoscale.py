@@ -17,11 +17,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from _taskmq_late_binding import monotonic, sleep
 from celery import bootsteps
 from celery._bridge.bounded_waits import call_or_abandon
 from celery.utils.log import get_logger
 from celery.utils.threads import bgThread
+from taskmq.base.late_binding import monotonic, sleep
 
 from . import state
 from .components import Pool

@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from io import StringIO
 from typing import Any, NamedTuple, TypeVar
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._bridge.control import revocation
 from celery._bridge.control.revocation import revoke_stamped, revoked_ids
@@ -33,6 +32,7 @@ from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import has_fleet_rate, set_worker_rate
 from taskmq_celery.execution.rate_limits import rate_for

@@ -6,11 +6,11 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution import worker_hook
 from celery._bridge.worker import EngineWorker
 from celery.utils.log import get_logger
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.configuration.worker_rates import worker_rate
 from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.queue_names import NO_QUEUE

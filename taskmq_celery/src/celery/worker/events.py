@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any
 from kombu.messaging import Producer
 from kombu.serialization import dumps, loads
 
-from _taskmq_releases import Choice, follows_5_6
 from celery.events import EventDispatcher
 from celery.events.event import Event, group_from
 from celery.states import FAILURE, REJECTED, RETRY
 from celery.utils.time import utcoffset
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.amqp_publishers import round_trip, watch_connections
 from taskmq_celery.wire.kombu_sockets import (

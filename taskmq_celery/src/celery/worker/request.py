@@ -18,8 +18,6 @@ from billiard.einfo import ExceptionWithTraceback
 from kombu.utils.encoding import safe_repr, safe_str
 from kombu.utils.objects import cached_property
 
-from _taskmq_late_binding import monotonic, time
-from _taskmq_releases import Choice, follows_5_6
 from celery import signals
 from celery._bridge.execution.callbacks import call_errbacks
 from celery._bridge.execution.outcomes import exception_info, send_failure
@@ -39,6 +37,8 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
 from celery.utils.saferepr import saferepr
 from celery.utils.time import maybe_iso8601, maybe_make_aware
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.late_binding import monotonic, time
 from taskmq_celery.execution.request_state import as_given
 
 from . import state

@@ -7,7 +7,6 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import concurrency
 from celery._bridge.worker import MOST_HELD, WorkerPlan, lacks_patches
 from celery.concurrency.base import BasePool
@@ -15,6 +14,7 @@ from celery.concurrency.thread import PreforkSubstitute
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
 from celery.utils.nodenames import node_format, worker_direct
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.wire.mode import broker_of
 
 from .sizing import resolve_concurrency

@@ -8,9 +8,9 @@ from urllib.parse import parse_qsl, unquote, urlencode
 from weakref import WeakValueDictionary
 
 from taskmq import ConfigError
-from taskmq.support.celery_urls import redis_address, sentinel_url
-from taskmq.support.redis_tls import tls_value
-from taskmq.support.urls import CLUSTER_SCHEMES, normalized, without_passwords
+from taskmq.base.celery.urls import redis_address, sentinel_url
+from taskmq.base.drivers.redis_tls import tls_value
+from taskmq.base.urls import CLUSTER_SCHEMES, normalized, without_passwords
 from taskmq_celery.wire.mode import DATABASE_SCHEMES, first_url
 
 from .cluster_urls import is_cluster, split_nodes

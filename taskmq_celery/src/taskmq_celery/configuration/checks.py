@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from _taskmq_releases.settings import SETTINGS
 from taskmq import ConfigError
-from taskmq.support.celery_urls import TRANSPORT_OPTIONS
+from taskmq.base.celery.settings import SETTINGS
+from taskmq.base.celery.urls import TRANSPORT_OPTIONS
 from taskmq_celery.wire.mode import applies_settings, broker_of, first_url
 
 __all__ = ["NOT_USED", "PREFORK_ONLY", "check_settings", "unused_settings"]

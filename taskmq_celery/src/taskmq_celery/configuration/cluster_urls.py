@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from taskmq import ConfigError
-from taskmq.support.urls import CLUSTER_SCHEMES, normalized, without_passwords
+from taskmq.base.urls import CLUSTER_SCHEMES, normalized, without_passwords
 from taskmq_celery.wire.mode import first_url
 
 __all__ = ["is_cluster", "split_nodes"]

@@ -8,8 +8,8 @@ from typing import Any
 
 import taskmq
 from taskmq import ConfigError
-from taskmq.support.celery_urls import with_settings
-from taskmq.support.environment import variable_value
+from taskmq.base.celery.urls import with_settings
+from taskmq.base.environment import variable_value
 from taskmq_celery.wire.mode import applies_settings, broker_of, first_url
 
 from .broker_urls import UnsupportedBroker, broker_url

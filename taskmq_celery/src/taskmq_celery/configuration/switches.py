@@ -6,10 +6,10 @@ import os
 from collections.abc import Mapping
 from typing import Literal, Protocol
 
-from _taskmq_releases import Choice, follows_5_6
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.environment import variable_value
 from taskmq.config import BOOLEANS
 from taskmq.errors import ConfigError
-from taskmq.support.environment import variable_value
 
 __all__ = ["is_exclusive", "is_on"]
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol, TypeGuard
 
 from taskmq import ConfigError
-from taskmq.support.validation import nearest
+from taskmq.base.validation import nearest
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.mode import broker_of, is_signed, named_store, wire_choice
 
@@ -30,7 +30,7 @@ def has_options(task: object) -> TypeGuard[CeleryTask]:
 
 def policy_options(task: CeleryTask) -> dict[str, Any]:
     """The fields of `TaskPolicy` that the task sets. Raises `ConfigError`."""
-    from taskmq.model.policy import TaskPolicy  # a task without options needs no engine
+    from taskmq.jobs.policy import TaskPolicy  # a task without options needs no engine
 
     try:
         options = _with_rate(task, _known(task.taskmq or {}))
@@ -41,7 +41,7 @@ def policy_options(task: CeleryTask) -> dict[str, Any]:
 
 
 def _known(given: Mapping[str, object]) -> dict[str, Any]:
-    from taskmq.model.task_options import TASK_OPTIONS  # as above
+    from taskmq.jobs.task_options import TASK_OPTIONS  # as above
 
     known = [name for name, each in TASK_OPTIONS.items() if each.opt_in]
     for name in given:

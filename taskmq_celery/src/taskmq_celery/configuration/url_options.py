@@ -9,9 +9,9 @@ from importlib import import_module
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
-from _taskmq_first_use import once
 from taskmq import ConfigError
-from taskmq.support.redis_tls import sentinel_arguments
+from taskmq.base.drivers.redis_tls import sentinel_arguments
+from taskmq.base.first_use import once
 from taskmq_celery.kombu_private import can_choose_protocol
 from taskmq_celery.wire.mode import REDIS_SCHEMES, first_url
 

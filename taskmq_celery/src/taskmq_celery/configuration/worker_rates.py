@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import taskmq
 from taskmq import Rate
-from taskmq.model.limits import rate_of
+from taskmq.jobs.limits import rate_of
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.execution.rate_limits import rate_for, rate_of_task
 

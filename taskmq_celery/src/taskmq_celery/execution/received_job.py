@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
-from taskmq.envelope import Envelope
-from taskmq.model.dependency_inputs import inject
+from taskmq.jobs.dependency_inputs import inject
+from taskmq.jobs.envelope import Envelope
 from taskmq.transport import Delivery
 from taskmq_celery.message import BODY, MESSAGE, REPRS, stamps_of, task_id_of
 from taskmq_celery.wire.messages import decode_body

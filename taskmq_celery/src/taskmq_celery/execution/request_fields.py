@@ -7,8 +7,8 @@ from typing import Any
 
 from kombu.utils.json import loads
 
-from taskmq.envelope import Envelope
-from taskmq.model.deliveries import delivery_of
+from taskmq.jobs.deliveries import delivery_of
+from taskmq.jobs.envelope import Envelope
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.message import (

@@ -10,7 +10,7 @@ import taskmq
 from taskmq import Dependency
 from taskmq.call import Options
 from taskmq.errors import EncodeError
-from taskmq.model.workflow_plans import COLLECT
+from taskmq.transport.documents.workflow_plans import COLLECT
 from taskmq_celery.codec import codec_name
 from taskmq_celery.graph.segments import Segment
 from taskmq_celery.message import (

@@ -23,7 +23,7 @@ from amqp.exceptions import MessageNacked
 from amqp.serialization import dumps
 from kombu.exceptions import OperationalError
 
-from taskmq.support.amqp_frames import METHOD
+from taskmq.base.drivers.amqp_frames import METHOD
 from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline, should_requeue
 
 from .amqp_publishers import Watch

@@ -13,7 +13,7 @@ from typing import Any
 from amqp.exceptions import RecoverableConnectionError
 from kombu.connection import Connection
 
-from taskmq.support.amqp_frames import shut_down
+from taskmq.base.drivers.amqp_frames import shut_down
 
 __all__ = ["Watch", "round_trip", "watch_connections"]
 

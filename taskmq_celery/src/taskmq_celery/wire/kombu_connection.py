@@ -10,8 +10,8 @@ from typing import Any
 
 import kombu.connection
 
-from taskmq.support.amqp_frames import MAX_SILENCE, FrameReader
-from taskmq.support.redis_tls import is_verified, verified
+from taskmq.base.drivers.amqp_frames import MAX_SILENCE, FrameReader
+from taskmq.base.drivers.redis_tls import is_verified, verified
 from taskmq_celery.kombu_private import parameter_setter
 
 __all__ = ["Connection", "checks_certificate"]

@@ -11,13 +11,10 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from taskmq.envelope import Sealed
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import TransportError
-from taskmq.model.documents import JOB_KIND_PREFIX, Document
-from taskmq.model.forwarding import ForwardingTransport
-from taskmq.model.merging import added_stats, combined, remainder
-from taskmq.model.revival import revive, unmet
-from taskmq.model.scans import JobScan, ScanPage
+from taskmq.jobs.documents import JOB_KIND_PREFIX, Document
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -26,7 +23,6 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import (
     Delivery,
     Exchange,
@@ -46,6 +42,10 @@ from taskmq.transport import (
     reschedule,
     unique_holders,
 )
+from taskmq.transport.merged_sources import added_stats, combined, remainder
+from taskmq.transport.revival import revive, unmet
+from taskmq.transport.scans import JobScan, ScanPage
+from taskmq.transport.wrappers import ForwardingTransport
 
 __all__ = ["MergedTransport"]
 

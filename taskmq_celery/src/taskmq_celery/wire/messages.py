@@ -20,10 +20,10 @@ from kombu.compression import decompress
 from kombu.exceptions import ContentDisallowed
 from kombu.utils import json as kombu_json
 
-from _taskmq_releases import Choice, follows_5_6
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.codec import FINITE
-from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import DecodeError
+from taskmq.jobs.envelope import VERSION, Envelope, Sealed
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl

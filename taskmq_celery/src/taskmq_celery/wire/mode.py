@@ -12,8 +12,8 @@ from urllib.parse import parse_qsl
 from kombu.transport import TRANSPORT_ALIASES
 
 from taskmq import ConfigError
-from taskmq.support.environment import variable_value
-from taskmq.support.urls import CLUSTER_SCHEMES
+from taskmq.base.environment import variable_value
+from taskmq.base.urls import CLUSTER_SCHEMES
 from taskmq_celery.celery_app import CeleryApp
 
 from .capabilities import MESSAGE_BROKER, REDIS, REDIS_WITHOUT_LUA, STORE, Broker, Mode

@@ -10,10 +10,9 @@ from billiard.exceptions import WorkerLostError
 from kombu.exceptions import ContentDisallowed
 from msgspec.structs import replace
 
-from taskmq.envelope import Envelope, limits_of, load
 from taskmq.errors import MessageError
-from taskmq.model.failures import describe
-from taskmq.model.forwarding import ForwardingTransport, with_fields
+from taskmq.jobs.envelope import Envelope, limits_of, load
+from taskmq.jobs.failures import describe
 from taskmq.records import Dropped
 from taskmq.transport import (
     DeadLetter,
@@ -24,6 +23,7 @@ from taskmq.transport import (
     Settlement,
     Transport,
 )
+from taskmq.transport.wrappers import ForwardingTransport, with_fields
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.codec import JsonCodec, accepts_codec
 from taskmq_celery.execution.worker_lost import worker_lost_message

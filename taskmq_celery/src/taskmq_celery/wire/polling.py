@@ -10,7 +10,7 @@ import os
 from typing import Any
 
 from taskmq import ConfigError
-from taskmq.support.environment import variable_value
+from taskmq.base.environment import variable_value
 
 __all__ = ["check_interval", "idle_interval", "lease_settings", "polling_interval"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any, Literal, NamedTuple
 
-from _taskmq_first_use import driver_imports
+from taskmq.base.first_use import driver_imports
 from taskmq_celery.celery_app import CeleryApp
 
 __all__ = ["Scripting", "detect", "known"]

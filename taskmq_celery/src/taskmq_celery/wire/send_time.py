@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from taskmq import TaskContext
-    from taskmq.envelope import Envelope
+    from taskmq.jobs.envelope import Envelope
 
 __all__ = [
     "CALLED_AT",

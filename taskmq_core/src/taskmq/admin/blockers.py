@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.envelope import try_load
-from taskmq.model.limits import Limit
-from taskmq.model.scans import JobScan
+from taskmq.jobs.envelope import try_load
+from taskmq.jobs.limits import Limit
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport
+from taskmq.transport.scans import JobScan
 
 from .diagnosis import Blocked
 from .jobs import search

@@ -11,11 +11,11 @@ from itertools import compress
 
 import msgspec
 
+from taskmq.base.slices import pages_of
+from taskmq.base.text import storable
 from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.records import JobFilter, JobRecord, PausedWorkflow
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.slices import pages_of
-from taskmq.support.text import storable
 from taskmq.transport import MAX_TEXT, Transport
 
 from .operator_ports import OperatorPorts

@@ -12,21 +12,29 @@ from typing import Any, Protocol
 
 import msgspec
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.durations import Duration
+from taskmq.base.slices import pages_of
+from taskmq.base.units import to_seconds
+from taskmq.base.warn_once import warn_once
 from taskmq.codec import ENCRYPTED, CodecRegistry, is_built_in
-from taskmq.durations import Duration
-from taskmq.envelope import Envelope, Sealed, decode_arguments, embed, has_arguments, load, try_load
+from taskmq.codec.decimal_fields import with_decimal_text
 from taskmq.errors import ConfigError, DecodeError, DecryptionError, MessageError, UnknownJob
-from taskmq.model.decimal_fields import with_decimal_text
-from taskmq.model.job_states import states_of
-from taskmq.model.revival import revive
-from taskmq.model.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
+from taskmq.jobs.envelope import (
+    Envelope,
+    Sealed,
+    decode_arguments,
+    embed,
+    has_arguments,
+    load,
+    try_load,
+)
+from taskmq.jobs.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
-from taskmq.support.units import to_seconds
-from taskmq.support.warn_once import warn_once
 from taskmq.transport import Transport
+from taskmq.transport.job_states import states_of
+from taskmq.transport.revival import revive
 
 from .workflow_retry import Revival, has_other_dead_letters, plan_revival, with_stale_losses
 
@@ -267,7 +275,7 @@ class DeadLetterBox:
                 "kwargs": embed(k, is_json=is_json),
             }
             if stored.headers:
-                from taskmq.masking.reprs import headers_after_edit  # workers never need it
+                from .masking.reprs import headers_after_edit  # workers never need it
 
                 changes["headers"] = headers_after_edit(stored, a, k)
         edited = msgspec.structs.replace(envelope, **changes)
@@ -302,7 +310,7 @@ NO_EDIT = _Edit()
 
 def bury_with_logs(store: Transport, job_ids: Sequence[str]) -> int:
     """Delete dead letters and their logs. Return the count."""
-    from taskmq.model import job_logs  # most workers never need it
+    from taskmq.transport.documents import job_logs  # most workers never need it
 
     count = store.bury(job_ids)
     if count and job_logs.can_keep(store):

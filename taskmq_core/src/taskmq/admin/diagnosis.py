@@ -6,11 +6,11 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from taskmq.model.deliveries import INDEFINITELY
+from taskmq.base.text import counted
+from taskmq.base.validation import nearest
+from taskmq.jobs.deliveries import INDEFINITELY
 from taskmq.records import Held, JobRecord, PausedQueue, PausedWorkflow, QueueStats, WorkerRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.text import counted
-from taskmq.support.validation import nearest
 
 from .steps import JobSteps, StepInfo
 

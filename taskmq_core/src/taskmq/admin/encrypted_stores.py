@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from taskmq.errors import ConfigError, TransportUnavailable
-from taskmq.model.documents import HASH_SECRET_KIND
+from taskmq.jobs.documents import HASH_SECRET_KIND
 from taskmq.transport import keeps_jobs
 
 if TYPE_CHECKING:

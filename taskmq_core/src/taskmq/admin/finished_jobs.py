@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from taskmq.model.job_states import WITHOUT_VALUES
-from taskmq.model.storage import DISPOSABLE, UNFINISHED_OR_DEAD
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport
+from taskmq.transport.job_states import WITHOUT_VALUES
+from taskmq.transport.storage import DISPOSABLE, UNFINISHED_OR_DEAD
 
 __all__ = ["purge_finished"]
 

@@ -7,10 +7,11 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from taskmq.masking.redaction import PayloadSource, Redact, Redaction
-from taskmq.model import job_logs
-from taskmq.model.job_logs import LogLine
 from taskmq.records import JobRecord
+from taskmq.transport.documents import job_logs
+from taskmq.transport.documents.job_logs import LogLine
+
+from .masking.redaction import PayloadSource, Redact, Redaction
 
 __all__ = ["ShownLog", "log_of"]
 

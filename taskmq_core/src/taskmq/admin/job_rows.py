@@ -6,19 +6,19 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.text import counted
 from taskmq.codec import ENCRYPTED
-from taskmq.envelope import SHORTENED, Envelope, has_arguments, load
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import MessageError
-from taskmq.masking.job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
-from taskmq.masking.redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
-from taskmq.model.event_source import TEXT
-from taskmq.model.payload_references import OFFLOADED
-from taskmq.model.scans import queue_status_of
+from taskmq.jobs.envelope import SHORTENED, Envelope, has_arguments, load
 from taskmq.records import JobRecord
 from taskmq.states import JobState
-from taskmq.support.text import counted
+from taskmq.transport.event_source import TEXT
+from taskmq.transport.scans import queue_status_of
 
+from .masking.job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
+from .masking.redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
 from .named_search import has_values, named_values
 
 __all__ = ["ArgumentFilter", "JobRows", "error_kind", "start_of"]
@@ -61,7 +61,7 @@ def _short_arguments(args: Any, kwargs: Any, names: Sequence[str] = ()) -> str:
 
 
 class JobRows:
-    """``hook`` is the result of `taskmq.masking.redaction.load_hook`."""
+    """``hook`` is the result of `taskmq.admin.masking.redaction.load_hook`."""
 
     def __init__(self, runtime: RowSource, hook: Redact | None) -> None:
         self._runtime, self._hook = runtime, hook

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError, UnknownJob
-from taskmq.model.event_source import UNKNOWN
-from taskmq.model.job_states import states_of
-from taskmq.model.rescheduling import why_not_movable
-from taskmq.model.scans import JobScan, scan_of
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport
+from taskmq.transport.event_source import UNKNOWN
+from taskmq.transport.job_states import states_of
+from taskmq.transport.rescheduling import why_not_movable
+from taskmq.transport.scans import JobScan, scan_of
 
 from .control import paused_workflows
 from .diagnosis import Situation

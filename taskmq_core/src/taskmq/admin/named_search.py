@@ -10,11 +10,12 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from taskmq.envelope import Envelope
-from taskmq.masking.job_secrets import ARGUMENTS, parsed, payloads_of
-from taskmq.masking.redaction import ENCODED_BODY, Redaction
-from taskmq.masking.secrets import MASK
-from taskmq.model.event_source import TEXT
+from taskmq.jobs.envelope import Envelope
+from taskmq.transport.event_source import TEXT
+
+from .masking.job_secrets import ARGUMENTS, parsed, payloads_of
+from .masking.redaction import ENCODED_BODY, Redaction
+from .masking.secrets import MASK
 
 __all__ = ["by_name", "has_values", "is_same_value", "named_values"]
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 from taskmq.records import JobRecord
 
 if TYPE_CHECKING:
-    from taskmq.model.job_sending import NewJob
-    from taskmq.model.remote_control import RemoteControl
+    from taskmq.transport.job_sending import NewJob
+    from taskmq.transport.remote_control import RemoteControl
 
     from .schedules import ExternalSchedules
 

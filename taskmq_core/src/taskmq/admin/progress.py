@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 
 from taskmq.codec import JSON, Payload
-from taskmq.model import progress
-from taskmq.model.progress import Report
 from taskmq.records import JobRecord
 from taskmq.transport import Transport
+from taskmq.transport.documents import progress
+from taskmq.transport.documents.progress import Report
 
 from .operator_ports import OperatorPorts
 

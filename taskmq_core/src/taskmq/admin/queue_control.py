@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.slices import pages_of
+from taskmq.base.warn_once import warn_once
 from taskmq.errors import ConfigError
-from taskmq.model.declarations import KIND, scope_headers_of
-from taskmq.model.key_scopes import scoped_key
+from taskmq.jobs.key_scopes import scoped_key
 from taskmq.records import JobFilter, JobRecord, PausedQueue, WorkerRecord
-from taskmq.support.slices import pages_of
-from taskmq.support.warn_once import warn_once
 from taskmq.transport import Transport
+from taskmq.transport.documents.declarations import KIND, scope_headers_of
 
 from .control import BATCH, author, note, revoke_handles, revoke_where, whoami
 from .operator_ports import OperatorPorts

@@ -6,8 +6,8 @@ import time
 
 import msgspec
 
-from taskmq.model.event_source import EventSource, WorkerEvent
 from taskmq.records import WorkerRecord, stale_after
+from taskmq.transport.event_source import EventSource, WorkerEvent
 
 __all__ = ["ObservedWorker", "replying_workers"]
 

@@ -6,15 +6,15 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from taskmq.envelope import try_load
-from taskmq.model import step_records, workflow_plans
-from taskmq.model.declarations import copy_id
-from taskmq.model.deliveries import DEDUP_PREFIX
-from taskmq.model.ids import origin_of
-from taskmq.model.job_states import WITHOUT_VALUES, all_pages, states_of
-from taskmq.model.key_scopes import dedup_claim
+from taskmq.jobs.deliveries import DEDUP_PREFIX
+from taskmq.jobs.envelope import try_load
+from taskmq.jobs.ids import origin_of
+from taskmq.jobs.key_scopes import dedup_claim
 from taskmq.states import JobState
 from taskmq.transport import Transport, known_capabilities
+from taskmq.transport.documents import step_records, workflow_plans
+from taskmq.transport.documents.declarations import copy_id
+from taskmq.transport.job_states import WITHOUT_VALUES, all_pages, states_of
 
 from .control import OPEN
 

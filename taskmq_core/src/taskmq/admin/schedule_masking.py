@@ -9,12 +9,11 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 
-from taskmq.masking.declared_parameters import parameters_for_display
-from taskmq.masking.job_secrets import PayloadSource, Redact
-from taskmq.masking.names import SecretNames
-from taskmq.masking.reprs import mask_printed
-from taskmq.masking.secrets import MASK, Secrets
-
+from .masking.declared_parameters import parameters_for_display
+from .masking.job_secrets import PayloadSource, Redact
+from .masking.names import SecretNames
+from .masking.reprs import mask_printed
+from .masking.secrets import MASK, Secrets
 from .schedules import ExternalSchedule
 
 __all__ = ["masked_schedules"]

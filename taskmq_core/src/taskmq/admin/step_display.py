@@ -9,13 +9,13 @@ from collections.abc import Sequence
 import msgspec
 
 from taskmq.codec import ENCRYPTED, Payload
-from taskmq.masking.redaction import JSON_CODECS, Redaction
-from taskmq.masking.secrets import MASK
-from taskmq.model.payload_references import OFFLOADED
-from taskmq.model.step_records import Kind
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
+from taskmq.transport.documents.step_records import Kind
 
+from .masking.redaction import JSON_CODECS, Redaction
+from .masking.secrets import MASK
 from .steps import JobSteps, StepInfo
 
 __all__ = ["ShownStep", "ShownSteps", "shown_steps"]

@@ -6,16 +6,16 @@ from typing import Literal
 
 import msgspec
 
+from taskmq.base.validation import nearest
 from taskmq.codec import ENCRYPTED, Payload
 from taskmq.errors import DecryptionError, JobFinished, StepError, UnknownJob
-from taskmq.model import step_records as records
-from taskmq.model.documents import JOB_REVISION, DocumentChange, job_kind
-from taskmq.model.ids import new_id
-from taskmq.model.step_records import Kind, Records, Step
+from taskmq.jobs.documents import JOB_REVISION, DocumentChange, job_kind
+from taskmq.jobs.ids import new_id
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.validation import nearest
 from taskmq.transport import Transport, checkpoints_of
+from taskmq.transport.documents import step_records as records
+from taskmq.transport.documents.step_records import Kind, Records, Step
 
 __all__ = [
     "JobSteps",

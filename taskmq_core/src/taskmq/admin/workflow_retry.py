@@ -9,15 +9,15 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from taskmq.envelope import try_load
+from taskmq.base.slices import pages_of
 from taskmq.errors import ConfigError
-from taskmq.model import workflow_plans
-from taskmq.model.job_states import PAGE, WITHOUT_VALUES, all_pages, states_of
-from taskmq.model.revival import unmet
+from taskmq.jobs.envelope import try_load
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.slices import pages_of
 from taskmq.transport import Transport
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.job_states import PAGE, WITHOUT_VALUES, all_pages, states_of
+from taskmq.transport.revival import unmet
 
 __all__ = ["Revival", "has_other_dead_letters", "plan_revival", "with_stale_losses"]
 

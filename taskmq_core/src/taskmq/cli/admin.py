@@ -12,15 +12,15 @@ from taskmq.admin.diagnosis import Finding, blocking, diagnose
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
+from taskmq.admin.masking.redaction import load_hook
 from taskmq.admin.operator_ports import ONLY_IN_BACKEND, backend_record_of
 from taskmq.admin.step_display import shown_steps
-from taskmq.masking.redaction import load_hook
-from taskmq.model import aliases, progress, workflow_plans
-from taskmq.model.storage import DISPOSABLE
+from taskmq.base.name_advice import advice
+from taskmq.base.text import counted
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
-from taskmq.support.celery_words import advice
-from taskmq.support.text import counted
+from taskmq.transport.documents import aliases, progress, workflow_plans
+from taskmq.transport.storage import DISPOSABLE
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit

@@ -15,11 +15,11 @@ from types import ModuleType
 from typing import Any
 
 from taskmq import App, Config, ConfigError, TaskmqError
+from taskmq.base.environment import variable_value
+from taskmq.base.urls import normalized
+from taskmq.base.validation import nearest
 from taskmq.frontend import FrontEndApp
 from taskmq.plugins import entry_points
-from taskmq.support.environment import variable_value
-from taskmq.support.urls import normalized
-from taskmq.support.validation import nearest
 
 from .exits import CommandFailed, Exit
 

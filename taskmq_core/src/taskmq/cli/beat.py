@@ -13,10 +13,10 @@ from contextlib import contextmanager
 from types import FrameType
 
 from taskmq import App, ConfigError
+from taskmq.base.text import counted
 from taskmq.schedule import Schedule
 from taskmq.scheduler import Scheduler
 from taskmq.scheduler.embedded import CLEANUP_TIMEOUT, announce
-from taskmq.support.text import counted
 from taskmq.worker.signals import RepeatFilter
 
 from .app_loading import open_store, program_of, run_front_end

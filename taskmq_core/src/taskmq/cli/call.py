@@ -10,12 +10,12 @@ import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
 from taskmq.admin.encrypted_stores import refuse_plaintext
+from taskmq.admin.masking.redaction import Redaction, load_hook
+from taskmq.base.text import printable
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope
 from taskmq.errors import RemoteError, ResultTimeout, UnknownTask
 from taskmq.execution.executor import Executor
-from taskmq.masking.redaction import Redaction, load_hook
-from taskmq.support.text import printable
+from taskmq.jobs.envelope import Envelope
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settlement
 
 from .app_loading import open_app

@@ -8,8 +8,8 @@ import sys
 from taskmq import App, ConfigError
 from taskmq.admin.control import revoke_handles, whoami
 from taskmq.admin.diagnosis import format_duration
-from taskmq.support.text import counted
-from taskmq.support.validation import nearest
+from taskmq.base.text import counted
+from taskmq.base.validation import nearest
 
 from .admin import confirm
 from .app_loading import open_store

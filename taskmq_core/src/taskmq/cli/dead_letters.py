@@ -9,11 +9,11 @@ from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import steps_of
+from taskmq.base.text import counted
 from taskmq.codec import Payload
-from taskmq.envelope import load
-from taskmq.model.exact_numbers import dump_exact
+from taskmq.codec.exact_numbers import dump_exact
+from taskmq.jobs.envelope import load
 from taskmq.records import JobRecord
-from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from enum import IntEnum
 
+from taskmq.base.imports import missing_driver
+from taskmq.base.text import printable
+from taskmq.base.threads.supervision import PartFailed
 from taskmq.errors import (
     ConfigError,
     IdempotencyConflict,
@@ -25,9 +28,6 @@ from taskmq.errors import (
     UnknownTask,
     UnknownWorkflow,
 )
-from taskmq.support.imports import missing_driver
-from taskmq.support.supervision import PartFailed
-from taskmq.support.text import printable
 
 __all__ = ["CommandFailed", "Exit", "exit_for", "one_line"]
 

@@ -12,14 +12,14 @@ from taskmq import App, Progress
 from taskmq.admin.diagnosis import format_duration, is_indefinite
 from taskmq.admin.job_logs import ShownLog
 from taskmq.admin.job_rows import start_of
+from taskmq.admin.masking.redaction import JSON_CODECS, Redaction, load_hook
 from taskmq.admin.progress import report_of
 from taskmq.codec import ENCRYPTED
-from taskmq.envelope import SHORTENED, Envelope, try_load
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import MessageError, TransportUnavailable
-from taskmq.masking.redaction import JSON_CODECS, Redaction, load_hook
-from taskmq.model.added_jobs import has_only_added_ids
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.envelope import SHORTENED, Envelope, try_load
 from taskmq.records import JobRecord
+from taskmq.transport.documents.added_jobs import has_only_added_ids
 
 from .offloaded import shown_envelope, shown_result
 from .output import Printer

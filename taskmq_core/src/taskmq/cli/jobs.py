@@ -12,14 +12,14 @@ from taskmq import App
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.job_rows import ArgumentFilter, JobRows
 from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search_pages
+from taskmq.admin.masking.redaction import load_hook
 from taskmq.admin.operator_ports import backend_record_of
-from taskmq.masking.redaction import load_hook
-from taskmq.model.scans import JobScan, queue_status_of
+from taskmq.base.units import parse_past_instant, zone_of
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.steps.methods import STEP_TASKS
-from taskmq.support.units import parse_past_instant, zone_of
 from taskmq.transport import keeps_jobs
+from taskmq.transport.scans import JobScan, queue_status_of
 
 from .app_loading import open_store
 from .exits import Exit

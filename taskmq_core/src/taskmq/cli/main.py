@@ -9,7 +9,7 @@ import traceback
 from collections.abc import Sequence
 
 from taskmq import App, Config
-from taskmq.support.environment import variable_value
+from taskmq.base.environment import variable_value
 
 from .exits import Exit, exit_for, one_line
 from .parser import build_parser

@@ -8,11 +8,11 @@ from contextlib import closing
 
 from taskmq.admin.move import DIRECTIONS, MoveError, Mover, Outcome
 from taskmq.admin.process_liveness import has_ended, mark_of_this_process
-from taskmq.clock import Clock, SystemClock
+from taskmq.base.clock import Clock, SystemClock
+from taskmq.base.urls import normalized, without_passwords
 from taskmq.errors import ConfigError
 from taskmq.plugins import Plugins
 from taskmq.records import WorkerRecord
-from taskmq.support.urls import normalized, without_passwords
 
 from .app_loading import plugins_of
 from .exits import CommandFailed, Exit

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from taskmq import App, ConfigError
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import MessageError, TransportError
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.envelope import Envelope
 
 __all__ = ["shown_envelope", "shown_result"]
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
+from taskmq.base.text import counted
 from taskmq.errors import TransportError
-from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store
@@ -21,7 +21,7 @@ from .output import Printer
 from .spool import report_forwarded, show_backlog
 
 if TYPE_CHECKING:
-    from taskmq.outbox import Outbox, OutboxStatus
+    from taskmq.client.outbox import Outbox, OutboxStatus
 
 __all__ = ["OutboxReading", "discard_outbox", "flush_outbox", "list_outbox"]
 
@@ -37,7 +37,7 @@ def list_outbox(arguments: argparse.Namespace) -> int:
 
 def flush_outbox(arguments: argparse.Namespace) -> int:
     """Relay all committed jobs. Exit code 1 if any remain."""
-    from taskmq.spool import Forwarded  # other commands do not need the package
+    from taskmq.client.spool import Forwarded  # other commands do not need the package
 
     total: Counter[str] = Counter()
     for outbox in _outboxes(open_store(arguments)):

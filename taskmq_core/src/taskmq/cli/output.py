@@ -10,8 +10,8 @@ from typing import IO, Any
 
 import msgspec
 
-from taskmq.support.text import CONTROL, printable, printable_line
-from taskmq.support.units import zone_of
+from taskmq.base.text import CONTROL, printable, printable_line
+from taskmq.base.units import zone_of
 
 __all__ = ["Printer", "wants_color"]
 

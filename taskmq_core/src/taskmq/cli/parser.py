@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, NoReturn
 
 from taskmq import __version__
-from taskmq.support.celery_words import advice, suggestion
-from taskmq.support.validation import nearest
+from taskmq.base.name_advice import advice, suggestion
+from taskmq.base.validation import nearest
 
 from .exits import Exit
 from .options.common import AddCommand, name_list

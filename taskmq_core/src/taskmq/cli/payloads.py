@@ -7,8 +7,8 @@ import argparse
 import msgspec
 
 from taskmq import ConfigError
+from taskmq.base.text import counted
 from taskmq.payloads import sweep
-from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store

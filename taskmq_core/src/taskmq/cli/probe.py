@@ -22,10 +22,10 @@ from typing import Any
 
 import msgspec
 
+from taskmq.base.threads.supervision import SupervisedThread
+from taskmq.base.threads.thread_names import HEALTH_THREAD
+from taskmq.base.validation import parse_address
 from taskmq.errors import ConfigError
-from taskmq.support.supervision import SupervisedThread
-from taskmq.support.thread_names import HEALTH_THREAD
-from taskmq.support.validation import parse_address
 from taskmq.worker import Health
 
 from .exits import CommandFailed, Exit

@@ -15,9 +15,9 @@ from importlib.util import cache_from_source
 from pathlib import Path
 from types import FrameType
 
+from taskmq.base.imports import import_optional
+from taskmq.base.text import printable
 from taskmq.errors import ConfigError
-from taskmq.support.imports import import_optional
-from taskmq.support.text import printable
 from taskmq.worker.signals import RepeatFilter
 
 __all__ = ["Supervisor", "is_supervised", "own_command", "was_restarted"]

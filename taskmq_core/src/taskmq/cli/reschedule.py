@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from taskmq.admin.jobs import why_not_moved
-from taskmq.model.options import instant
+from taskmq.jobs.options import instant
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit

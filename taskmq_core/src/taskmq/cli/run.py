@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from taskmq import App, Config, ConfigError, __version__
-from taskmq.model.worker_names import unique_name
+from taskmq.base.environment import variable_value
+from taskmq.base.text import counted, printable
+from taskmq.base.urls import without_passwords
+from taskmq.base.worker_names import unique_name
 from taskmq.scheduler.embedded import EmbeddedScheduler
-from taskmq.support.environment import variable_value
-from taskmq.support.text import counted, printable
-from taskmq.support.urls import without_passwords
 from taskmq.worker import Worker, WorkerHook
 
 from .app_loading import open_app, program_of, run_front_end

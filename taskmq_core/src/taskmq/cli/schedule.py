@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from taskmq import App, Config, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.encrypted_stores import refuse_plaintext
-from taskmq.masking.redaction import Redaction, load_hook
-from taskmq.model.decimal_fields import with_decimal_text
+from taskmq.admin.masking.redaction import Redaction, load_hook
+from taskmq.base.text import counted
+from taskmq.codec.decimal_fields import with_decimal_text
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules
 from taskmq.scheduler.storage import Entry
-from taskmq.support.text import counted
 
 from .app_loading import open_app, open_store, program_of
 from .exits import CommandFailed, Exit

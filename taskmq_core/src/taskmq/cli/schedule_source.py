@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from taskmq import App, ConfigError
+from taskmq.base.environment import variable_value
 from taskmq.schedule import Schedule
-from taskmq.support.environment import variable_value
 
 from .app_loading import explain_import, find_object, open_store
 

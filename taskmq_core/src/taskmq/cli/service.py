@@ -72,7 +72,7 @@ def as_service(arguments: argparse.Namespace, set_up_logging: Callable[[], None]
 
 
 def _own_path(path: str, arguments: argparse.Namespace) -> Path:
-    from taskmq.support.log_file import for_process  # imported only if needed
+    from taskmq.base.log_file import for_process  # imported only if needed
 
     return Path(for_process(path_template(path, arguments)))
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from taskmq import App, ConfigError
+from taskmq.admin.masking.redaction import Redaction, load_hook
+from taskmq.base.text import counted
 from taskmq.errors import TransportUnavailable
-from taskmq.masking.redaction import Redaction, load_hook
-from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store
@@ -17,7 +17,7 @@ from .exits import Exit
 from .output import Printer
 
 if TYPE_CHECKING:
-    from taskmq.spool import Forwarded, Refused, Spool
+    from taskmq.client.spool import Forwarded, Refused, Spool
 
 __all__ = ["discard_spooled", "flush_spool", "list_spooled", "report_forwarded", "show_backlog"]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from taskmq import ConfigError
-from taskmq.history.report import Report, Window, report_of
-from taskmq.support.units import format_measured
+from taskmq.admin.history.report import Report, Window, report_of
+from taskmq.base.units import format_measured
 from taskmq.transport import keeps_jobs
 
 from .app_loading import open_store

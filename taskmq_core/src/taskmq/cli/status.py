@@ -14,16 +14,16 @@ import msgspec
 from taskmq import App
 from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.history.report import Window, queue_rates
 from taskmq.admin.remote_workers import replying_workers
+from taskmq.base.text import counted
+from taskmq.base.urls import without_passwords
 from taskmq.errors import TransportError
-from taskmq.history.report import Window, queue_rates
-from taskmq.model.event_source import event_source_of
-from taskmq.model.storage import OTHER_KEYS, StorageUsage, storage_usage_of
-from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow, QueueStats, WorkerRecord
-from taskmq.support.text import counted
-from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
+from taskmq.transport.event_source import event_source_of
+from taskmq.transport.storage import OTHER_KEYS, StorageUsage, storage_usage_of
+from taskmq.transport.stream_stats import stream_stats_of
 
 from .app_loading import open_store
 from .exits import Exit

@@ -7,7 +7,7 @@ import argparse
 from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.step_display import ShownStep, ShownSteps
 from taskmq.admin.steps import run_delayed
-from taskmq.support.text import counted
+from taskmq.base.text import counted
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit

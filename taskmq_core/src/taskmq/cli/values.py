@@ -6,11 +6,11 @@ import datetime
 from typing import Any
 
 from taskmq import ConfigError
+from taskmq.base.text import counted, shortened
+from taskmq.base.units import parse_seconds_or_time, refuse_unix_time
 from taskmq.codec import BUILT_IN, ENCRYPTED, SKIPPED, Payload
-from taskmq.model.exact_numbers import load_input
-from taskmq.model.payload_references import OFFLOADED
-from taskmq.support.text import counted, shortened
-from taskmq.support.units import parse_seconds_or_time, refuse_unix_time
+from taskmq.codec.exact_numbers import load_input
+from taskmq.codec.payload_references import OFFLOADED
 
 __all__ = ["counted", "parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
 

@@ -8,7 +8,7 @@ import sys
 from dataclasses import dataclass
 
 from taskmq import ConfigError
-from taskmq.support.environment import variable_value
+from taskmq.base.environment import variable_value
 
 from .options.web import port_number
 

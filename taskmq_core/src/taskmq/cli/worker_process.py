@@ -22,12 +22,12 @@ from functools import partial, reduce
 from types import FrameType
 from typing import TYPE_CHECKING
 
-from taskmq.envelope import load
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import MessageError, TransportError
 from taskmq.execution.interruption import UNWIND_GRACE
+from taskmq.jobs.envelope import load
+from taskmq.pools.monitoring_agents import flush_agents
 from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
-from taskmq.support.monitoring_agents import flush_agents
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 from taskmq.worker import Health, Worker, WorkerHook, WorkerReport
 from taskmq.worker.signals import RepeatFilter

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.encrypted_stores import refuse_plaintext
+from taskmq.base.text import counted
 from taskmq.records import PausedWorkflow
-from taskmq.support.text import counted
 from taskmq.workflow import (
     InvalidWorkflow,
     NodeStatus,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.model.aliases import jobs_of
-from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import JobRecord
+from taskmq.transport.documents.aliases import jobs_of
+from taskmq.transport.wrappers import ForwardingTransport
 
 __all__ = ["StoreWithAliases"]
 

@@ -11,14 +11,14 @@ from contextlib import suppress
 from inspect import Parameter
 from typing import TYPE_CHECKING
 
+from taskmq.admin.masking.parameters import parameters_of, signature_of_task
+from taskmq.admin.masking.redaction import ENCODED_BODY
 from taskmq.admin.named_search import by_name, is_same_value
+from taskmq.base.validation import nearest
 from taskmq.codec import Payload
-from taskmq.envelope import has_arguments, load
 from taskmq.errors import ConfigError, DecodeError, MessageError
-from taskmq.masking.parameters import parameters_of, signature_of_task
-from taskmq.masking.redaction import ENCODED_BODY
+from taskmq.jobs.envelope import has_arguments, load
 from taskmq.records import JobRecord
-from taskmq.support.validation import nearest
 
 if TYPE_CHECKING:
     from .runtime import Runtime

@@ -8,18 +8,18 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from taskmq.base.introspection.overrides import are_loop_safe
+from taskmq.base.threads.group_commit import MAX_REQUEST_BYTES
 from taskmq.call import Call
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
-from taskmq.result import Result
-from taskmq.support.active_job import without_retries
-from taskmq.support.group_commit import MAX_REQUEST_BYTES
-from taskmq.support.overrides import are_loop_safe
-from taskmq.support.to_thread import in_thread
+from taskmq.jobs.active_job import without_retries
+from taskmq.jobs.envelope import Sealed
+from taskmq.tasks.routing import Router
 from taskmq.transport import Enqueued
+from taskmq.transport.to_thread import in_thread
 
 from .enqueue import store_jobs, submitted_event
-from .routing import Router
+from .results.result import Result
 
 if TYPE_CHECKING:
     from .loop_sessions import LoopSession
@@ -116,7 +116,7 @@ def _finish_without_caller(
 ) -> None:
     """A cancellation does not stop a submit that has begun: its caller may have written the data
     that needs the job. The wait for a thread is limited, so that an outage leaves no backlog."""
-    from taskmq.support.store_threads import STORE_THREADS  # sync programs do not need it
+    from taskmq.base.threads.store_threads import STORE_THREADS  # sync programs do not need it
 
     if isinstance(answer, Enqueued):
         return

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
-from taskmq.clock import real_monotonic
+from taskmq.base.clock import real_monotonic
+from taskmq.base.deadlines import within
+from taskmq.base.threads.bounded_waits import long_wait
 from taskmq.config import QueueConfig
-from taskmq.envelope import Sealed
 from taskmq.errors import QueueFull
-from taskmq.support.bounded_waits import long_wait
-from taskmq.support.deadlines import within
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued, Transport
 
 __all__ = ["enqueue_or_wait"]

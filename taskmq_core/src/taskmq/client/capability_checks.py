@@ -10,10 +10,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Protocol
 
 from taskmq.config import QueueConfig
-from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
-from taskmq.model.policy import TaskPolicy
-from taskmq.model.task_limits import Rules
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.jobs.task_limits import Rules
 from taskmq.transport import WITHOUT_LUA, Capabilities
 
 __all__ = [

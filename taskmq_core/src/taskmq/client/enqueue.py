@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from taskmq.base.deadlines import within
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.config import Config
-from taskmq.envelope import Envelope, Sealed, is_debounced
 from taskmq.errors import (
     ConfigError,
     IdempotencyConflict,
@@ -17,17 +18,9 @@ from taskmq.errors import (
     WrongDatabase,
 )
 from taskmq.events import Emitter, JobSubmitted
-from taskmq.model.documents import DocumentChange
-from taskmq.model.earlier_jobs import (
-    names_earlier_jobs,
-    outside_ids,
-    with_added_jobs,
-    with_stored_ids,
-)
-from taskmq.model.payload_references import OFFLOADED
-from taskmq.model.repeated_calls import after_lost_reply, retry_conflict, reuse_ids
-from taskmq.support.active_job import retry_in_job, without_retries
-from taskmq.support.deadlines import within
+from taskmq.jobs.active_job import retry_in_job, without_retries
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import Envelope, Sealed, is_debounced
 from taskmq.transactions.base import note_write_in_job
 from taskmq.transport import (
     Enqueued,
@@ -36,14 +29,22 @@ from taskmq.transport import (
     Transport,
     known_capabilities,
 )
+from taskmq.transport.earlier_jobs import (
+    names_earlier_jobs,
+    outside_ids,
+    with_added_jobs,
+    with_stored_ids,
+)
+from taskmq.transport.repeated_calls import after_lost_reply, retry_conflict, reuse_ids
 
 from .backpressure import enqueue_or_wait
 from .capability_checks import check_jobs
 
 if TYPE_CHECKING:
-    from taskmq.outbox import Outbox
     from taskmq.payloads import Offload
-    from taskmq.spool import Spool
+
+    from .outbox import Outbox
+    from .spool import Spool
 
 __all__ = ["Destination", "OwnOutbox", "WithDocuments", "store_jobs", "submitted_event"]
 
@@ -93,7 +94,7 @@ class OwnOutbox(ABC):
     def put_jobs(
         self, jobs: Sequence[Sealed], documents: Sequence[DocumentChange], now: float
     ) -> list[Enqueued]:
-        """Like `taskmq.outbox.Outbox.put`."""
+        """Like `taskmq.client.outbox.Outbox.put`."""
 
 
 def store_jobs(

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 
 from taskmq.call import NO_OPTIONS, Call, Pattern, instant
 from taskmq.codec import JSON, NO_PAYLOAD_STORE, CodecRegistry, is_built_in
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.config import Config
-from taskmq.envelope import (
+from taskmq.errors import ConfigError, DecodeError, EncodeError
+from taskmq.jobs.envelope import (
     DAY,
     VERSION,
     Dependency,
@@ -24,14 +26,12 @@ from taskmq.envelope import (
     seal,
     seal_alike,
 )
-from taskmq.errors import ConfigError, DecodeError, EncodeError
-from taskmq.model.ids import new_id, new_ids, new_uuid, new_uuids
-from taskmq.model.key_scopes import check_scope, with_scoped_keys
-from taskmq.model.options import FROM_READY
-from taskmq.model.payload_references import OFFLOADED
-from taskmq.model.task_limits import depends_on_arguments
-from taskmq.model.task_options import TASK_OPTIONS
-from taskmq.model.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
+from taskmq.jobs.ids import new_id, new_ids, new_uuid, new_uuids
+from taskmq.jobs.key_scopes import check_scope, with_scoped_keys
+from taskmq.jobs.options import FROM_READY
+from taskmq.jobs.task_limits import depends_on_arguments
+from taskmq.jobs.task_options import TASK_OPTIONS
+from taskmq.jobs.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
 
 from .job_limits import dedup_of, limits_of_call
 from .named_calls import DeclarationCache, DeclaredTask, NamedTask, StandIn
@@ -323,7 +323,7 @@ class EnvelopeBuilder:
 
     def seal_envelope(self, envelope: Envelope) -> Sealed:
         """An envelope as it is stored: large arguments are put into the payload store, if the app
-        has one. Raises as `taskmq.envelope.seal` does, and `PayloadUnavailable`."""
+        has one. Raises as `taskmq.jobs.envelope.seal` does, and `PayloadUnavailable`."""
         if self._offload is not None:
             envelope = self._offload.send(envelope)
         return seal(envelope, self._config.max_message_bytes)

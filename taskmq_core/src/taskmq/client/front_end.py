@@ -6,24 +6,24 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
-from _taskmq_releases import Conf
-from taskmq.batching import batch_policy_of
+from taskmq.base.celery.releases import Conf
 from taskmq.call import Call
-from taskmq.context import TaskContext, current_task
-from taskmq.envelope import Envelope
 from taskmq.errors import SoftTimeLimit, StepError
-from taskmq.execution.foreign_jobs import ForeignJobs
-from taskmq.middleware import Run
-from taskmq.model.failures import describe
-from taskmq.model.ordered_children import as_children
+from taskmq.jobs.envelope import Envelope
+from taskmq.jobs.failures import describe
+from taskmq.jobs.ordered_children import as_children
 from taskmq.records import Dropped, Failure, JobRecord, Loss
-from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
-from taskmq.tasks import Task
+from taskmq.tasks.batching import batch_policy_of
+from taskmq.tasks.context import TaskContext, current_task
+from taskmq.tasks.middleware import Run
+from taskmq.tasks.task import Task
 from taskmq.transport import Delivery, Settlement
 
-from .chain_result import ChainResult
+from .foreign_jobs import ForeignJobs
 from .prepared_submit import PreparedSubmit
+from .results.chain_result import ChainResult
+from .results.result import Result
 
 if TYPE_CHECKING:
     from taskmq.app import App

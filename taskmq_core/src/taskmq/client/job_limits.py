@@ -11,8 +11,8 @@ from taskmq.call import NO_OPTIONS, Call
 from taskmq.codec import ENCRYPTED
 from taskmq.config import QueueConfig
 from taskmq.errors import ConfigError, DecodeError
-from taskmq.model.key_scopes import split_scope
-from taskmq.model.limits import (
+from taskmq.jobs.key_scopes import split_scope
+from taskmq.jobs.limits import (
     MERGING_KEYS,
     Fair,
     Limit,
@@ -23,8 +23,8 @@ from taskmq.model.limits import (
 )
 
 if TYPE_CHECKING:
-    from taskmq.envelope import Envelope
-    from taskmq.tasks import Task
+    from taskmq.jobs.envelope import Envelope
+    from taskmq.tasks.task import Task
 
     from .runtime import Runtime
 

@@ -8,19 +8,19 @@ from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
 from taskmq.admin.jobs import listed_jobs, search_pages
+from taskmq.base.text import counted
+from taskmq.base.validation import text
 from taskmq.errors import ConfigError, MessageError
-from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
-from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
 from taskmq.steps.methods import STEP_TASKS
-from taskmq.support.text import counted
-from taskmq.support.to_thread import in_thread
-from taskmq.support.validation import text
-from taskmq.tasks import Task
+from taskmq.tasks.task import Task
 from taskmq.transport import keeps_jobs
+from taskmq.transport.scans import JobScan
+from taskmq.transport.to_thread import in_thread
 
 from .argument_match import ArgumentMatch
+from .results.result import Result
 
 if TYPE_CHECKING:
     from .runtime import Runtime

@@ -8,11 +8,11 @@ import weakref
 from contextlib import suppress
 from contextvars import Context
 
-from taskmq.envelope import Sealed
-from taskmq.model.loop_io import HasLoopIO
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Enqueued
+from taskmq.transport.loop_io import HasLoopIO
 
 from .round_trips import RoundTrips
 from .thread_writer import ThreadWriter

@@ -12,11 +12,18 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from taskmq.base.deadlines import within
 from taskmq.call import Call
 from taskmq.config import Config
-from taskmq.envelope import PendingRules
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable
-from taskmq.model.declarations import (
+from taskmq.jobs.active_job import without_retries
+from taskmq.jobs.envelope import PendingRules
+from taskmq.jobs.limits import MERGING_KEYS, render
+from taskmq.jobs.options import OPTION_NAMES
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.tasks.task import FunctionTask
+from taskmq.transport import Transport
+from taskmq.transport.documents.declarations import (
     DECLARED_OPTIONS,
     KIND,
     RULE_OPTIONS,
@@ -25,13 +32,6 @@ from taskmq.model.declarations import (
     QueueRules,
     jobs_with_pending_rules,
 )
-from taskmq.model.limits import MERGING_KEYS, render
-from taskmq.model.options import OPTION_NAMES
-from taskmq.model.policy import TaskPolicy
-from taskmq.support.active_job import without_retries
-from taskmq.support.deadlines import within
-from taskmq.tasks import FunctionTask
-from taskmq.transport import Transport
 
 from .job_limits import final_arguments
 

@@ -5,24 +5,26 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.deadlines import within
+from taskmq.base.urls import normalized
 from taskmq.config import Config
-from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
-from taskmq.model import aliases
-from taskmq.model.late_calls import enqueue_late
+from taskmq.jobs.active_job import HasConfig
+from taskmq.jobs.envelope import Sealed
 from taskmq.plugins import Plugins
-from taskmq.support.active_job import HasConfig
-from taskmq.support.deadlines import within
-from taskmq.support.urls import normalized
 from taskmq.transport import Transport
+from taskmq.transport.documents import aliases
+
+from .buffered_calls import enqueue_late
 
 if TYPE_CHECKING:
-    from taskmq.encryption.backlog import BacklogCipher
-    from taskmq.encryption.cipher import Cipher
-    from taskmq.outbox import Outbox
     from taskmq.payloads import Offload, PayloadStore
-    from taskmq.spool import Spool
+    from taskmq.transports.encryption.backlog import BacklogCipher
+    from taskmq.transports.encryption.cipher import Cipher
+
+    from .outbox import Outbox
+    from .spool import Spool
 
 __all__ = [
     "backlog_cipher",
@@ -39,7 +41,7 @@ def make_cipher(config: Config) -> Cipher | None:
     """``None`` without keys. Raises `ConfigError` if the library is missing."""
     if not config.encryption_keys:
         return None
-    from taskmq.encryption.cipher import Cipher
+    from taskmq.transports.encryption.cipher import Cipher
 
     return Cipher(config.encryption_keys)
 
@@ -48,7 +50,7 @@ def with_encryption(store: Transport, config: Config, clock: Clock) -> Transport
     """The store itself without keys, and in eager mode, where no job leaves the process."""
     if not config.encryption_keys or config.eager:
         return store
-    from taskmq.encryption.transport import EncryptedTransport
+    from taskmq.transports.encryption.transport import EncryptedTransport
 
     if isinstance(store, EncryptedTransport):  # it was taken from another app
         store = store.inner
@@ -59,7 +61,7 @@ def backlog_cipher(config: Config) -> BacklogCipher | None:
     """The cipher of the spool and the outbox; ``None`` without keys."""
     if not config.encryption_keys:
         return None
-    from taskmq.encryption.backlog import BacklogCipher
+    from taskmq.transports.encryption.backlog import BacklogCipher
 
     return BacklogCipher(config.encryption_keys)
 
@@ -86,7 +88,7 @@ def make_spool(config: Config, store: Callable[[], Transport]) -> Spool | None:
     """The spool that forwards to ``store()``; ``None`` without one, and in eager mode."""
     if config.spool is None or config.eager:
         return None
-    from taskmq.spool import Spool
+    from .spool import Spool
 
     def send(sealed: Sequence[Sealed]) -> None:
         with within(config.publish_timeout):
@@ -102,7 +104,7 @@ def make_outbox(config: Config, store: Callable[[], Transport], channel: str = "
         return None
     if normalized(config.outbox) == normalized(config.transport) and not channel:
         return None
-    from taskmq.outbox import open_outbox
+    from .outbox import open_outbox
 
     return open_outbox(config, store, channel, backlog_cipher(config))
 
@@ -114,7 +116,7 @@ def view_for_handles(store: Transport, outboxes: Sequence[Outbox], runtime: HasC
     from .retrying_view import StoreWithRetries
 
     for outbox in outboxes:
-        from taskmq.outbox import StoreWithOutbox
+        from .outbox import StoreWithOutbox
 
         store = StoreWithOutbox(store, outbox)
     return StoreWithRetries(StoreWithAliases(store), runtime)

@@ -13,17 +13,16 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from taskmq.base.slices import pages_of
 from taskmq.call import Call, Options
 from taskmq.codec import BUILT_IN
-from taskmq.envelope import DAY, Envelope, PendingRules, Sealed, fingerprint, seal
 from taskmq.errors import ConfigError, DecodeError
-from taskmq.model.declarations import DEFAULT_QUEUE, copy_id, jobs_with_pending_rules
-from taskmq.model.key_scopes import split_scope
-from taskmq.model.limits import ordered_limit
-from taskmq.model.task_options import TASK_OPTIONS
+from taskmq.jobs.envelope import DAY, Envelope, PendingRules, Sealed, fingerprint, seal
+from taskmq.jobs.key_scopes import split_scope
+from taskmq.jobs.limits import ordered_limit
+from taskmq.jobs.task_options import TASK_OPTIONS
 from taskmq.records import JobRecord
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
 from taskmq.transport import (
     Defer,
     Delegate,
@@ -34,6 +33,7 @@ from taskmq.transport import (
     Settlement,
     reschedule,
 )
+from taskmq.transport.documents.declarations import DEFAULT_QUEUE, copy_id, jobs_with_pending_rules
 
 from .capability_checks import check_jobs
 from .named_calls import StandIn

@@ -7,14 +7,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
+from taskmq.base.deadlines import within
 from taskmq.call import Call
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
-from taskmq.model.earlier_jobs import check_known
-from taskmq.model.late_calls import with_newest_arguments
-from taskmq.support.deadlines import within
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued, known_capabilities
+from taskmq.transport.earlier_jobs import check_known
 
+from .buffered_calls import with_newest_arguments
 from .capability_checks import check_jobs
 from .enqueue import store_jobs
 

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
-from taskmq.model.forwarding import ForwardingTransport
-from taskmq.support.active_job import HasConfig, call_in_job
+from taskmq.jobs.active_job import HasConfig, call_in_job
 from taskmq.transport import Transport
+from taskmq.transport.wrappers import ForwardingTransport
 
 __all__ = ["StoreWithRetries"]
 

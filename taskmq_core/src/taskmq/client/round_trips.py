@@ -8,8 +8,8 @@ from contextvars import Context
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from taskmq.model.loop_io import Sender
-from taskmq.support.group_commit import MAX_GROUP, own_copy
+from taskmq.base.threads.group_commit import MAX_GROUP, own_copy
+from taskmq.transport.loop_io import Sender
 
 __all__ = ["RoundTrips"]
 

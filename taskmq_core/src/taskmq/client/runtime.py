@@ -7,27 +7,27 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from taskmq._extension_points import EAGER_MODE, NAMED_SINKS, SENTRY_HOOKS
 from taskmq.admin.dead_letters import DeadLetterBox
+from taskmq.base.clock import Clock
+from taskmq.base.introspection.overrides import loop_safe
 from taskmq.call import Call
-from taskmq.clock import Clock
 from taskmq.codec import CodecRegistry
 from taskmq.config import Config
-from taskmq.envelope import Envelope, Sealed, decode_arguments
 from taskmq.errors import ConfigError
 from taskmq.events import AttachedSink, Emitter, EventSink, JsonLinesSink
-from taskmq.middleware import Middleware, MiddlewareChain
+from taskmq.jobs.envelope import Envelope, Sealed, decode_arguments
 from taskmq.plugins import PREFIX
-from taskmq.support.overrides import loop_safe
+from taskmq.tasks.middleware import Middleware, MiddlewareChain
+from taskmq.tasks.retry_policies import resolve_retry
+from taskmq.tasks.routing import Router, Routing
 from taskmq.transport import Delivery, Transport
 
 from .capability_checks import check_tasks_and_queues
 from .envelope_builder import EnvelopeBuilder
+from .extension_points import EAGER_MODE, NAMED_SINKS, SENTRY_HOOKS
 from .job_limits import with_current_limits
 from .optional_stores import make_cipher, make_offload, make_spool
-from .result_watcher import ResultWatcher
-from .retry_policies import resolve_retry
-from .routing import Router, Routing
+from .results.result_watcher import ResultWatcher
 from .store_access import StoreAccess
 
 if TYPE_CHECKING:
@@ -35,16 +35,16 @@ if TYPE_CHECKING:
 
     from taskmq.admin.schedules import ExternalSchedules
     from taskmq.app import App
-    from taskmq.context import TaskContext
-    from taskmq.execution.foreign_jobs import ForeignJobs
     from taskmq.hooks import WorkerHook
     from taskmq.payloads import Offload, PayloadStore
     from taskmq.schedule import Schedule
     from taskmq.schedule.source import ScheduleSource
-    from taskmq.tasks import Task
+    from taskmq.tasks.context import TaskContext
+    from taskmq.tasks.registry import Registry
+    from taskmq.tasks.task import Task
 
+    from .foreign_jobs import ForeignJobs
     from .front_end import FrontEnd
-    from .registry import Registry
 
 __all__ = ["Runtime"]
 
@@ -228,7 +228,7 @@ class Runtime(StoreAccess):
         field: str | None = None,
     ) -> str:
         """``text`` without a job's secrets. The redaction hook gets it as ``field``, if given."""
-        from taskmq.masking.output import MaskedEnvelope, mask  # most jobs never need it
+        from taskmq.admin.masking.output import MaskedEnvelope, mask  # most jobs never need it
 
         return text and str(mask(text, [MaskedEnvelope(self, envelope, delivery)], field))
 

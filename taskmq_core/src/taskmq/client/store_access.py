@@ -6,28 +6,28 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from _taskmq_first_use import SetupLock, cached_property
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.first_use import SetupLock, cached_property
+from taskmq.base.given_transport import GivenTransport
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model import progress
-from taskmq.model.given_transport import GivenTransport
-from taskmq.model.loop_io import HasLoopIO
-from taskmq.model.wrapper_checks import checked
+from taskmq.jobs.active_job import without_retries
 from taskmq.plugins import Plugins
-from taskmq.support.active_job import without_retries
 from taskmq.transport import Capabilities, Transport
+from taskmq.transport.documents import progress
+from taskmq.transport.loop_io import HasLoopIO
+from taskmq.transport.wrapper_checks import checked
 
 from .capability_checks import check_required
 from .optional_stores import make_outbox, view_for_handles, with_encryption
 
 if TYPE_CHECKING:
     from taskmq.admin.operator_ports import OperatorPorts
-    from taskmq.execution.foreign_jobs import ForeignJobs
-    from taskmq.outbox import Outbox
-    from taskmq.spool import Spool
 
+    from .foreign_jobs import ForeignJobs
     from .loop_sessions import LoopSession, LoopSessions
+    from .outbox import Outbox
+    from .spool import Spool
 
 __all__ = ["EagerMode", "StoreAccess"]
 

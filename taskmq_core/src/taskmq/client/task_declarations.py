@@ -11,12 +11,17 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import msgspec
 
+from taskmq.base.datetime_classes import REAL_CLASSES
 from taskmq.call import Call
 from taskmq.codec import BUILT_IN
 from taskmq.config import QueueConfig
-from taskmq.envelope import OWN, Envelope
 from taskmq.errors import ConfigError, TaskmqError
-from taskmq.model.declarations import (
+from taskmq.jobs.envelope import OWN, Envelope
+from taskmq.jobs.limits import entry_name, rate_of, template_names
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.jobs.task_limits import TEMPLATES
+from taskmq.tasks.task import Task
+from taskmq.transport.documents.declarations import (
     DECLARED_OPTIONS,
     DEFAULT_QUEUE,
     RULE_OPTIONS,
@@ -25,11 +30,6 @@ from taskmq.model.declarations import (
     QueueRules,
     TaskRules,
 )
-from taskmq.model.limits import entry_name, rate_of, template_names
-from taskmq.model.policy import TaskPolicy
-from taskmq.model.task_limits import TEMPLATES
-from taskmq.support.datetime_classes import REAL_CLASSES
-from taskmq.tasks import Task
 
 from .job_limits import limits_of_queue
 

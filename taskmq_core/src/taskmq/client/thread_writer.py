@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import cast
 
-from taskmq.envelope import Sealed
+from taskmq.base.deadlines import within
 from taskmq.errors import ConfigError
-from taskmq.model.loop_io import HasLoopIO
-from taskmq.model.shared_submits import can_share, store_each
-from taskmq.support.deadlines import within
-from taskmq.support.to_thread import in_thread
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued, Transport, known_capabilities
+from taskmq.transport.loop_io import HasLoopIO
+from taskmq.transport.shared_submits import can_share, store_each
+from taskmq.transport.to_thread import in_thread
 
 from .capability_checks import check_jobs
 
@@ -19,7 +19,7 @@ __all__ = ["ThreadWriter"]
 
 
 class ThreadWriter:
-    """A `taskmq.model.loop_io.Sender` for jobs that the store cannot write on the loop."""
+    """A `taskmq.transport.loop_io.Sender` for jobs that the store cannot write on the loop."""
 
     def __init__(self, store: HasLoopIO, timeout: float) -> None:
         self._store, self.timeout = store, timeout

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from taskmq.base.validation import identifier
+from taskmq.base.warn_once import warn_once
 from taskmq.call import Call
 from taskmq.config import Config
-from taskmq.context import active_context
 from taskmq.errors import ConfigError
-from taskmq.model.limits import Unique
-from taskmq.support.validation import identifier
-from taskmq.support.warn_once import warn_once
+from taskmq.jobs.limits import Unique
+from taskmq.tasks.context import active_context
 
 from .job_limits import key_of
 
@@ -70,7 +70,7 @@ def _callers(task: str, key: str) -> tuple[str, ...]:
     replaced = () if context.envelope.workflow is None else (context.envelope.workflow,)
     if context.task != task:
         return replaced
-    from taskmq.batching import current_jobs  # imported lazily: few tasks call themselves
+    from taskmq.tasks.batching import current_jobs  # imported lazily: few tasks call themselves
 
     # A retry's new envelope may lack the key that its job still holds.
     keys = ((job.id, job.envelope.unique) for job in current_jobs(context))

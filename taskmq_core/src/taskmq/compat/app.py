@@ -9,13 +9,14 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar, cast
 
-from _taskmq_first_use import cached_property
 from taskmq import Result, TaskContext
 from taskmq import Task as NativeTask
+from taskmq.base.celery.start_method import start_method_of_billiard
+from taskmq.base.first_use import cached_property
 from taskmq.call import Call
-from taskmq.envelope import Envelope
 from taskmq.errors import ConfigError
 from taskmq.frontend.eager import OutcomePublisher
+from taskmq.frontend.lazy_app import LazyApp
 from taskmq.frontend.tasks import (
     ForeignJobs,
     FrontEnd,
@@ -27,12 +28,11 @@ from taskmq.frontend.tasks import (
     is_free_for,
     set_adopter,
 )
-from taskmq.lazy_app import LazyApp
-from taskmq.model import termination_signals
+from taskmq.jobs.envelope import Envelope
 from taskmq.records import Failure
 from taskmq.schedule import Schedule
-from taskmq.support.start_method import start_method_of_billiard
 from taskmq.transport import Delivery
+from taskmq.transport.documents import termination_signals
 
 from . import all_apps
 from .app_signals import AppSignal

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from _taskmq_first_use import cached_property
 from taskmq import App, Result
-from taskmq.envelope import load
+from taskmq.base.first_use import cached_property
 from taskmq.errors import ConfigError, MessageError
 from taskmq.frontend.tasks import ChainResult
 from taskmq.frontend.workflows import GroupResult
+from taskmq.jobs.envelope import load
 
 from . import all_apps
 from .control import request_signal

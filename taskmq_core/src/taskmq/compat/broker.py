@@ -6,10 +6,10 @@ from collections.abc import Collection, Mapping
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
+from taskmq.base.celery.urls import redis_address, sentinel_url, with_settings
+from taskmq.base.urls import AMQP_OPTIONS, CLUSTER_SCHEMES, NEXT_NODE, REDIS_OPTIONS, normalized
+from taskmq.base.warn_once import warn_once
 from taskmq.errors import ConfigError
-from taskmq.support.celery_urls import redis_address, sentinel_url, with_settings
-from taskmq.support.urls import AMQP_OPTIONS, CLUSTER_SCHEMES, NEXT_NODE, REDIS_OPTIONS, normalized
-from taskmq.support.warn_once import warn_once
 
 from .settings import CelerySettings
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
-from _taskmq_releases import Choice, follows_5_6
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.call import Call
 from taskmq.errors import TaskNotBound
 from taskmq.frontend.workflows import Chain, Chord, Composition, Group, Step, chain

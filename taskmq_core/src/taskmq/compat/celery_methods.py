@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from taskmq import Task, TaskContext
 from taskmq.errors import ConfigError
 from taskmq.frontend.running import changed_envelope
-from taskmq.retry import Retry
+from taskmq.jobs.retry import Retry
 
 from . import direct_calls
 from .async_result import AsyncResult, EagerResult, view_of

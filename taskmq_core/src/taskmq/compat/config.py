@@ -10,11 +10,11 @@ from datetime import timedelta
 from importlib.util import find_spec
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.environment import variable_value
+from taskmq.base.validation import nearest
 from taskmq.config import Config
 from taskmq.errors import ConfigError
-from taskmq.support.environment import variable_value
-from taskmq.support.validation import nearest
 
 from .broker import NO_BROKER, store_url
 from .setting_names import HONOURED, NEW_NAMES, NOT_APPLIED, REDBEAT, REFUSED, is_harmless

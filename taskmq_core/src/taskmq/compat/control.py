@@ -7,13 +7,13 @@ import signal
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from taskmq.envelope import load
+from taskmq.base.worker_names import node_of
 from taskmq.errors import ConfigError, MessageError
 from taskmq.frontend.admin import is_indefinite
-from taskmq.model import termination_signals
-from taskmq.model.worker_names import node_of
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter, JobRecord, WorkerRecord
 from taskmq.states import JobState
+from taskmq.transport.documents import termination_signals
 
 from .usage_warnings import warn_of_form
 

@@ -8,11 +8,11 @@ from contextvars import ContextVar
 from typing import Any, NamedTuple, cast
 
 from taskmq import Task, TaskContext
-from taskmq.durations import Duration
-from taskmq.envelope import VERSION, Envelope
+from taskmq.base.durations import Duration
 from taskmq.errors import RetryJob, StepError, TaskmqError
 from taskmq.frontend.steps import Journal
 from taskmq.frontend.tasks import active_context
+from taskmq.jobs.envelope import VERSION, Envelope
 from taskmq.transport import Delivery
 
 __all__ = [

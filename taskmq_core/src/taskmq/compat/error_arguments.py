@@ -10,9 +10,9 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from taskmq.model.failures import MAX_ARGUMENTS, describe
+from taskmq.base.text import storable
+from taskmq.jobs.failures import MAX_ARGUMENTS, describe
 from taskmq.records import Failure
-from taskmq.support.text import storable
 
 __all__ = ["describe_with_values"]
 

@@ -10,10 +10,10 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
+from taskmq.base.datetime_classes import REAL_CLASSES
+from taskmq.base.introspection.exception_classes import imported_class, stand_in_class
 from taskmq.errors import TaskmqError
 from taskmq.records import Failure
-from taskmq.support.datetime_classes import REAL_CLASSES
-from taskmq.support.exception_classes import imported_class, stand_in_class
 
 __all__ = ["RETRY_SIGNAL", "MaxRetriesExceededError", "as_meta", "from_meta", "rebuild"]
 

@@ -8,13 +8,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq import App, Result
-from taskmq.durations import Duration
-from taskmq.model import workflow_plans
-from taskmq.model.progress import Progress
+from taskmq.base.durations import Duration
 from taskmq.records import JobRecord
 from taskmq.states import JobState
-from taskmq.support.to_thread import in_thread
 from taskmq.transport import keeps_jobs
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.documents.progress import Progress
+from taskmq.transport.to_thread import in_thread
 
 from .celery_messages import CeleryMessages, StoredOutcome
 from .error_arguments import describe_with_values

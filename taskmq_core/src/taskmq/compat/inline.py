@@ -12,7 +12,7 @@ from taskmq.config import Config
 from taskmq.errors import JobRevoked
 from taskmq.frontend.eager import LEASE, WORKER
 from taskmq.frontend.tasks import FrontEnd
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.states import JobState
 from taskmq.transport import Reservation, RetryLater, Transport
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from taskmq import TaskContext
+from taskmq.base.worker_names import node_of
 from taskmq.frontend.eager import WORKER as EAGER_WORKER
-from taskmq.model.worker_names import node_of
 
 from .direct_calls import arguments_of, is_empty
 from .usage_warnings import warn_of_form

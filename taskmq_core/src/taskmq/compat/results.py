@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
 from taskmq import App, Result
+from taskmq.base.worker_names import node_of
 from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob, WorkerLost
 from taskmq.frontend.workflows import GroupResult
-from taskmq.model.worker_names import node_of
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 

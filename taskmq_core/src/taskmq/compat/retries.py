@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from taskmq import retry
 from taskmq.errors import RetryJob
+from taskmq.jobs import retry
 
 from .direct_calls import RetryRequested
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.errors import ConfigError
-from taskmq.model.routes import Route, Router
+from taskmq.jobs.routes import Route, Router
 
 from .broker import reverses_priorities
 from .schedules import MAX_PRIORITY

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol, runtime_checkable
 
-from _taskmq_releases import Choice, Conf, follows_5_6
+from taskmq.base.celery.releases import Choice, Conf, follows_5_6
 from taskmq.errors import ConfigError
 from taskmq.schedule import Schedule, cron, every
 from taskmq.schedule.fields import DAY, HOUR, MINUTE, MONTH, WEEKDAY, Field

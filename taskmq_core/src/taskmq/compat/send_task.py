@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_releases import Choice, follows_5_6
 from taskmq import App, Task
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.call import Call, Options
 from taskmq.frontend.tasks import NamedTask
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from _taskmq_releases.settings import OLD_NAMES, SETTINGS, WITHOUT_DEFAULT, regular_old_name
+from taskmq.base.celery.settings import OLD_NAMES, SETTINGS, WITHOUT_DEFAULT, regular_old_name
 
 __all__ = ["HONOURED", "NEW_NAMES", "NOT_APPLIED", "REDBEAT", "REFUSED", "is_harmless", "old_name"]
 

@@ -11,8 +11,13 @@ from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from pathlib import Path
 from typing import Any
 
-from _taskmq_releases import SETTING, VARIABLE, Choice, follows_5_6
-from _taskmq_releases.lookup import NOT_FOUND, WrittenSettings, from_environment, namespace_prefix
+from taskmq.base.celery.releases import SETTING, VARIABLE, Choice, follows_5_6
+from taskmq.base.celery.setting_lookup import (
+    NOT_FOUND,
+    WrittenSettings,
+    from_environment,
+    namespace_prefix,
+)
 from taskmq.errors import ConfigError
 
 from .setting_names import HONOURED, NEW_NAMES, old_name

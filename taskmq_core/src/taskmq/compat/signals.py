@@ -9,12 +9,12 @@ from traceback import format_exception
 from typing import Any, TypeVar
 
 from taskmq import App, Middleware, Run, Task
+from taskmq.base.validation import one_of
 from taskmq.call import Call
 from taskmq.errors import RetryJob
 from taskmq.frontend.running import call_handling, call_hook
 from taskmq.frontend.tasks import BUILTIN_TASKS
 from taskmq.states import JobState
-from taskmq.support.validation import one_of
 
 from .all_apps import for_all_apps
 from .retries import Retry

@@ -10,8 +10,8 @@ from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
-from _taskmq_signatures import signature_of
 from taskmq import Result, Task
+from taskmq.base.introspection.signatures import signature_of
 from taskmq.call import Call
 from taskmq.errors import ConfigError, TaskmqError
 

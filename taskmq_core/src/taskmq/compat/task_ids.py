@@ -8,7 +8,7 @@ from taskmq import Result
 from taskmq.call import Call
 from taskmq.errors import IdempotencyConflict
 from taskmq.frontend.admin import bury_with_logs
-from taskmq.model import progress
+from taskmq.transport.documents import progress
 
 __all__ = ["celery_submit", "delete_finished"]
 

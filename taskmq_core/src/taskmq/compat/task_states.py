@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from _taskmq_releases import Choice, follows_5_6
 from taskmq import Task, TaskContext
-from taskmq.envelope import load
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.worker_names import node_of
 from taskmq.errors import ConfigError
 from taskmq.frontend.tasks import active_context
-from taskmq.model.worker_names import node_of
+from taskmq.jobs.envelope import load
 from taskmq.states import JobState
 
 from .direct_calls import delivery_of, is_empty, request_of

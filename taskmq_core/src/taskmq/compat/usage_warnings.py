@@ -7,8 +7,8 @@ import os
 import sys
 
 from taskmq import App
+from taskmq.base.name_advice import WORDS
 from taskmq.frontend.tasks import adopter
-from taskmq.support.celery_words import WORDS
 
 from .all_apps import is_converted
 

@@ -21,10 +21,10 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from taskmq import App
+from taskmq.base.log_file import for_process
 from taskmq.frontend.logs import LogFile
 from taskmq.frontend.tasks import LOAD_HOOKS
 from taskmq.hooks import PROCESS_HOOKS, WorkerHook
-from taskmq.support.log_file import for_process
 
 from .task_logging import TASK_LOGGER
 

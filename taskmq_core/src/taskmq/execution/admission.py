@@ -10,8 +10,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from taskmq.base.task_warnings import FirstWarnings
 from taskmq.client.pending_rules import hand_over, with_arguments, with_rules
-from taskmq.envelope import Envelope, load
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import (
     ConfigError,
     DecodeError,
@@ -29,17 +30,15 @@ from taskmq.errors import (
 from taskmq.events import (
     JobDeferred,
 )
-from taskmq.model.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, Outcome
-from taskmq.model.dependency_inputs import inject, require_decrypted
-from taskmq.model.documents import job_kind
-from taskmq.model.earlier_jobs import has_earlier_jobs, unmet_added_jobs
-from taskmq.model.failures import describe
-from taskmq.model.ids import new_id
-from taskmq.model.options import FROM_READY
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, Outcome
+from taskmq.jobs.dependency_inputs import inject, require_decrypted
+from taskmq.jobs.documents import job_kind
+from taskmq.jobs.envelope import Envelope, load
+from taskmq.jobs.failures import describe
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.options import FROM_READY
 from taskmq.states import TERMINAL
-from taskmq.support.first_warnings import FirstWarnings
-from taskmq.tasks import Task
+from taskmq.tasks.task import Task
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -48,6 +47,7 @@ from taskmq.transport import (
     Delivery,
     Expire,
 )
+from taskmq.transport.earlier_jobs import has_earlier_jobs, unmet_added_jobs
 
 from .attempts import Attempt
 from .dedup import Dedup, skipped

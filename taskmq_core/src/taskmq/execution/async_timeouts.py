@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from taskmq.context import CoroutineContext
 from taskmq.errors import SoftTimeLimit
-from taskmq.task_spec import TaskSpec
+from taskmq.tasks.context import CoroutineContext
+from taskmq.tasks.spec import TaskSpec
 
 from .injected_calls import await_injected
 

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from taskmq.envelope import Envelope
+from taskmq.jobs.envelope import Envelope
 from taskmq.transport import Delivery
 
 if TYPE_CHECKING:
-    from taskmq.context import CoroutineContext, TaskContext
-    from taskmq.middleware import Run
-    from taskmq.task_spec import TaskSpec
-    from taskmq.tasks import Task
+    from taskmq.tasks.context import CoroutineContext, TaskContext
+    from taskmq.tasks.middleware import Run
+    from taskmq.tasks.spec import TaskSpec
+    from taskmq.tasks.task import Task
 
 __all__ = ["Attempt", "Interrupter", "Started", "runs_on_loop"]
 

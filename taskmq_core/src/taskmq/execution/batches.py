@@ -11,9 +11,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
-from taskmq.batching import BatchCall, active_batch, batch_policy_of
-from taskmq.context import CoroutineContext, TaskContext, active_context
-from taskmq.envelope import load
 from taskmq.errors import (
     ControlSignal,
     Interrupted,
@@ -23,9 +20,12 @@ from taskmq.errors import (
     RetryJob,
     TaskmqError,
 )
-from taskmq.middleware import Run
-from taskmq.model.deliveries import BatchDelivery, Outcome, ReleaseInPlace
-from taskmq.model.failures import text_of
+from taskmq.jobs.deliveries import BatchDelivery, Outcome, ReleaseInPlace
+from taskmq.jobs.envelope import load
+from taskmq.jobs.failures import text_of
+from taskmq.tasks.batching import BatchCall, active_batch, batch_policy_of
+from taskmq.tasks.context import CoroutineContext, TaskContext, active_context
+from taskmq.tasks.middleware import Run
 from taskmq.transport import Delivery, Release, Settlement
 
 from .attempts import Attempt, Started

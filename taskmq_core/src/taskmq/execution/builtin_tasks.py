@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from taskmq.call import Call, Replacement
-from taskmq.client.binding import bind
-from taskmq.context import current_task
-from taskmq.envelope import Dependency
-from taskmq.model.ids import child_id, new_id
-from taskmq.model.policy import TaskPolicy
-from taskmq.model.workflow_plans import COLLECT
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.ids import child_id, new_id
+from taskmq.jobs.policy import TaskPolicy
 from taskmq.steps.definitions import CALL_ON_FAILURE
 from taskmq.steps.methods import STEP_TASKS
-from taskmq.tasks import FunctionTask
+from taskmq.tasks.binding import bind
+from taskmq.tasks.context import current_task
+from taskmq.tasks.task import FunctionTask
+from taskmq.transport.documents.workflow_plans import COLLECT
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime

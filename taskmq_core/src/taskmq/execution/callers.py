@@ -13,10 +13,10 @@ from typing import Any, ClassVar, Protocol, TypeVar, cast
 
 import msgspec
 
-from taskmq.context import CoroutineContext, TaskContext
-from taskmq.middleware import MiddlewareChain, Run
-from taskmq.support.to_thread import in_thread
-from taskmq.task_spec import TaskSpec
+from taskmq.tasks.context import CoroutineContext, TaskContext
+from taskmq.tasks.middleware import MiddlewareChain, Run
+from taskmq.tasks.spec import TaskSpec
+from taskmq.transport.to_thread import in_thread
 
 from .attempts import Interrupter, Started
 from .frameworks import run_to_completion

@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from taskmq.call import NO_OPTIONS, Call
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
-    from taskmq.tasks import Task
+    from taskmq.tasks.context import TaskContext
+    from taskmq.tasks.task import Task
 
 __all__ = ["changed_envelope"]
 

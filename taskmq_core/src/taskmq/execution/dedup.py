@@ -17,12 +17,12 @@ from typing import Any, Protocol
 import msgspec
 
 from taskmq.codec import SKIPPED, Payload
-from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError, TransportError
-from taskmq.middleware import MiddlewareChain
-from taskmq.model.deliveries import DEDUP_PREFIX
-from taskmq.model.key_scopes import dedup_claim
-from taskmq.model.limits import without_lengths
+from taskmq.jobs.deliveries import DEDUP_PREFIX
+from taskmq.jobs.envelope import Envelope, load
+from taskmq.jobs.key_scopes import dedup_claim
+from taskmq.jobs.limits import without_lengths
+from taskmq.tasks.middleware import MiddlewareChain
 from taskmq.transport import (
     Ack,
     DeadLetter,

@@ -10,15 +10,15 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING
 
-from taskmq.clock import Clock
-from taskmq.context import active_context
-from taskmq.middleware import Middleware, Run
-from taskmq.model.deliveries import INDEFINITELY
+from taskmq.base.clock import Clock
+from taskmq.base.threads.bounded_waits import long_wait
+from taskmq.jobs.deliveries import INDEFINITELY
 from taskmq.plugins import open_transport
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.bounded_waits import long_wait
-from taskmq.support.to_thread import after_submit, in_thread
+from taskmq.tasks.context import active_context
+from taskmq.tasks.middleware import Middleware, Run
 from taskmq.transport import Reservation, Transport
+from taskmq.transport.to_thread import after_submit, in_thread
 
 from .executor import Executor
 from .frameworks import framework_of
@@ -116,7 +116,7 @@ class EagerRunner:
         context = active_context.get()
         if context is None or context._runtime is not self._runtime or context.worker != WORKER:
             return False
-        from taskmq.support.event_loops import running_loop  # loads asyncio
+        from taskmq.base.threads.event_loops import running_loop  # loads asyncio
 
         return running_loop() is not None
 

@@ -9,7 +9,7 @@ from taskmq.call import Extension, Replacement
 from taskmq.errors import ControlSignal, RejectJob, RetryJob, TaskmqError
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
+    from taskmq.tasks.context import TaskContext
 
 __all__ = ["caught_retry", "raise_pending_signal", "resolve_ending", "signal_in"]
 

@@ -17,8 +17,6 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from taskmq.context import TaskContext, active_context
-from taskmq.envelope import Envelope, load, try_load
 from taskmq.errors import (
     Interrupted,
     JobCancelled,
@@ -33,11 +31,13 @@ from taskmq.events import (
     JobFailed,
     JobStarted,
 )
-from taskmq.middleware import Run
-from taskmq.model.deliveries import Outcome, ReleaseInPlace
-from taskmq.model.failures import forget_frames
+from taskmq.jobs.deliveries import Outcome, ReleaseInPlace
+from taskmq.jobs.envelope import Envelope, load, try_load
+from taskmq.jobs.failures import forget_frames
 from taskmq.states import JobState
-from taskmq.task_spec import LoopForm
+from taskmq.tasks.context import TaskContext, active_context
+from taskmq.tasks.middleware import Run
+from taskmq.tasks.spec import LoopForm
 from taskmq.transport import (
     Ack,
     Defer,

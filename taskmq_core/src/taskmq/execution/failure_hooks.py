@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from taskmq.context import TaskContext
-from taskmq.envelope import Envelope, Sealed, try_load
 from taskmq.errors import ReleaseJob, RemoteError, TaskmqError, TransportUnavailable, WorkerLost
-from taskmq.middleware import Run
-from taskmq.model.deliveries import OUTAGE_DELAY, delivery_of
+from taskmq.jobs.deliveries import OUTAGE_DELAY, delivery_of
+from taskmq.jobs.envelope import Envelope, Sealed, try_load
 from taskmq.records import Dropped, JobRecord
 from taskmq.states import JobState
 from taskmq.steps.definitions import CALL_ON_FAILURE
 from taskmq.steps.internal_jobs import internal_call
+from taskmq.tasks.context import TaskContext
+from taskmq.tasks.middleware import Run
 from taskmq.transport import Delivery, Transport
 
 from .task_hooks import call_hook

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from taskmq.hooks import WorkerHook
-from taskmq.support.to_thread import in_thread
+from taskmq.transport.to_thread import in_thread
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -38,7 +38,7 @@ class Framework(WorkerHook):
 
     def run(self, coroutine: Coroutine[Any, Any, T], loop: AbstractEventLoop | None) -> T:
         """Block until a coroutine has ended, on ``loop`` if possible, or else on a new one."""
-        from taskmq.support.event_loops import run_coroutine  # asyncio costs four MiB
+        from taskmq.base.threads.event_loops import run_coroutine  # asyncio costs four MiB
 
         return run_coroutine(coroutine, loop)
 

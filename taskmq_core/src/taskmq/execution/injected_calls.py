@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
-from taskmq.context import active_context
+from taskmq.tasks.context import active_context
 
 from .endings import raise_pending_signal
 
 if TYPE_CHECKING:
-    from taskmq.context import CoroutineContext
-    from taskmq.injection import Injection
+    from taskmq.tasks.context import CoroutineContext
+    from taskmq.tasks.injection import Injection
 
     from .attempts import Interrupter
 

@@ -6,7 +6,7 @@ task then ends, its job has neither failed nor succeeded.
 
 from __future__ import annotations
 
-from taskmq.envelope import try_load
+from taskmq.jobs.envelope import try_load
 from taskmq.transport import Defer, Delivery, Nack, Settlement
 
 __all__ = ["UNWIND_GRACE", "interrupted_settlement", "is_at_most_once"]

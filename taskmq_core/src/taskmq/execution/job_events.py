@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from taskmq.envelope import Envelope
 from taskmq.events import (
     Event,
     JobDeferred,
@@ -15,6 +14,7 @@ from taskmq.events import (
     JobRetrying,
     JobSucceeded,
 )
+from taskmq.jobs.envelope import Envelope
 from taskmq.transport import (
     Ack,
     DeadLetter,

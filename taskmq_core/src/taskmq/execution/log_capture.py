@@ -7,10 +7,10 @@ import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from taskmq.context import TaskContext
-from taskmq.model.job_logs import LINE_OVERHEAD, LogLine
-from taskmq.support.text import storable
+from taskmq.base.text import storable
+from taskmq.tasks.context import TaskContext
 from taskmq.transport import Delivery
+from taskmq.transport.documents.job_logs import LINE_OVERHEAD, LogLine
 
 from .log_interception import intercept_records, listeners
 

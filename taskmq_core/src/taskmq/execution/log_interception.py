@@ -12,8 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 
-from _taskmq_first_use import once
-from taskmq.context import TaskContext, active_context, thread_owners
+from taskmq.base.first_use import once
+from taskmq.tasks.context import TaskContext, active_context, thread_owners
 
 __all__ = ["intercept_records", "listeners"]
 

@@ -9,11 +9,11 @@ from copy import copy
 from dataclasses import dataclass
 from types import TracebackType
 
+from taskmq.admin.masking.output import MaskedJob, mask, mask_named
+from taskmq.base.introspection.remote_traceback import rebuild_exception
 from taskmq.errors import Interrupted
+from taskmq.jobs.failures import text_of, type_of
 from taskmq.logs import JOB_FIELDS
-from taskmq.masking.output import MaskedJob, mask, mask_named
-from taskmq.model.failures import text_of, type_of
-from taskmq.support.remote_traceback import rebuild_exception
 
 from .run_secrets import running_jobs
 

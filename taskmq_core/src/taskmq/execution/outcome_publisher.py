@@ -7,21 +7,21 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from taskmq.envelope import Envelope, try_load
 from taskmq.errors import TransportError
 from taskmq.hooks import WorkerHook
-from taskmq.middleware import Run
-from taskmq.model import early_outcomes
+from taskmq.jobs.active_job import without_retries
+from taskmq.jobs.envelope import Envelope, try_load
 from taskmq.records import JobRecord
 from taskmq.states import JobState
-from taskmq.support.active_job import without_retries
+from taskmq.tasks.middleware import Run
 from taskmq.transport import Ack, DeadLetter, RetryLater, Settlement
+from taskmq.transport.documents import early_outcomes
 
 from .outcomes import reported_error, state_after
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
-    from taskmq.tasks import Task
+    from taskmq.tasks.task import Task
 
 __all__ = ["OutcomePublisher"]
 

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from taskmq.base.name_advice import advice_for_retry_call
+from taskmq.base.task_warnings import FirstWarnings
 from taskmq.call import Call, Extension, Replacement
 from taskmq.client.capability_checks import check_dynamic_workflows, check_jobs
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import (
     ControlSignal,
     EncodeError,
@@ -30,19 +31,16 @@ from taskmq.errors import (
     TaskmqError,
     WorkerLost,
 )
-from taskmq.model.added_jobs import ADDED, with_added_ids
-from taskmq.model.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, ParkWithoutKey, ReleaseInPlace
-from taskmq.model.failures import describe, forget_frames, text_of
-from taskmq.model.ordered_children import as_children
-from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
-from taskmq.model.value_checks import UNANNOTATED_RESULT
-from taskmq.model.workflow_plans import COLLECT
+from taskmq.jobs.active_job import without_retries
+from taskmq.jobs.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, ParkWithoutKey, ReleaseInPlace
+from taskmq.jobs.envelope import Envelope, Sealed
+from taskmq.jobs.failures import describe, forget_frames, text_of
+from taskmq.jobs.ordered_children import as_children
+from taskmq.jobs.retry import DEFAULT_RETRY, Retry, policy_of_job
+from taskmq.jobs.unstarted_results import LAZY_TYPES, refuse_unstarted
+from taskmq.jobs.value_checks import UNANNOTATED_RESULT
 from taskmq.records import Failure
-from taskmq.retry import DEFAULT_RETRY, Retry, policy_of_job
 from taskmq.states import JobState
-from taskmq.support.active_job import without_retries
-from taskmq.support.celery_words import advice_for_retry_call
-from taskmq.support.first_warnings import FirstWarnings
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -54,15 +52,17 @@ from taskmq.transport import (
     Revoke,
     Settlement,
 )
+from taskmq.transport.documents.added_jobs import ADDED, with_added_ids
+from taskmq.transport.documents.workflow_plans import COLLECT
 
 from .changed_arguments import changed_envelope
 from .task_hooks import call_hook
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
-    from taskmq.context import TaskContext
-    from taskmq.middleware import Run
-    from taskmq.tasks import Task
+    from taskmq.tasks.context import TaskContext
+    from taskmq.tasks.middleware import Run
+    from taskmq.tasks.task import Task
 
 __all__ = [
     "NULL",

@@ -5,8 +5,8 @@ The store knows only instants, so the worker applies them (``Config.times_from_r
 
 from __future__ import annotations
 
-from taskmq.envelope import Envelope
-from taskmq.model.options import FROM_READY
+from taskmq.jobs.envelope import Envelope
+from taskmq.jobs.options import FROM_READY
 from taskmq.transport import Defer, Delivery, Expire, Transport
 
 __all__ = ["before_first_run"]

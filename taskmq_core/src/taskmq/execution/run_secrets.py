@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from taskmq.batching import active_batch
-from taskmq.context import TaskContext, active_context, thread_owners
+from taskmq.admin.masking.output import MaskedEnvelope, MaskedGroup, MaskedJob, mask
+from taskmq.admin.masking.redaction import Redaction, load_hook
 from taskmq.errors import TransportError
-from taskmq.masking.output import MaskedEnvelope, MaskedGroup, MaskedJob, mask
-from taskmq.masking.redaction import Redaction, load_hook
+from taskmq.jobs.active_job import without_retries
 from taskmq.records import Failure
-from taskmq.support.active_job import without_retries
+from taskmq.tasks.batching import active_batch
+from taskmq.tasks.context import TaskContext, active_context, thread_owners
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from taskmq.envelope import Envelope
 from taskmq.errors import TransportError
+from taskmq.jobs.envelope import Envelope
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime

@@ -9,12 +9,12 @@ from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
-from taskmq.context import CoroutineContext, TaskContext
+from taskmq.tasks.context import CoroutineContext, TaskContext
 
 from .frameworks import framework_of, run_to_completion
 
 if TYPE_CHECKING:
-    from taskmq.tasks import Task
+    from taskmq.tasks.task import Task
 
 __all__ = [
     "await_hook",
@@ -121,7 +121,7 @@ async def _for_thread(
 ) -> list[tuple[ContextVar[Any], object]]:
     """Await a hook for a job in another thread, and return the variables that it has set. All hooks
     of the job have one ``Context``, so that one can reset the token of another."""
-    from taskmq.support.event_loops import in_context  # loads asyncio
+    from taskmq.base.threads.event_loops import in_context  # loads asyncio
 
     if context._hook_variables is None:
         context._hook_variables = Context()

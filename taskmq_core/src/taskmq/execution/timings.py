@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.envelope import Envelope
+from taskmq.jobs.envelope import Envelope
 from taskmq.steps.methods import STEP_TASKS
 from taskmq.transport import Ack, Settlement
 

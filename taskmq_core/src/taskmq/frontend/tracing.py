@@ -1,6 +1,6 @@
 """Spans of jobs, with their secrets masked. They need OpenTelemetry."""
 
-from taskmq.masking.output import MaskedCall, MaskedEnvelope, MaskedJob
+from taskmq.admin.masking.output import MaskedCall, MaskedEnvelope, MaskedJob
 from taskmq.observability.otel import FlushSpans
 from taskmq.observability.spans import (
     job_attributes,

@@ -13,9 +13,9 @@ import sys
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
-from taskmq._extension_points import LOAD_HOOKS, NAMED_SINKS, RUN_HOOKS, SENTRY_HOOKS
-from taskmq.model.type_adapters import ADAPTER_FINDERS, TypeAdapter
-from taskmq.support.imports import requiring
+from taskmq.base.imports import requiring
+from taskmq.client.extension_points import LOAD_HOOKS, NAMED_SINKS, RUN_HOOKS, SENTRY_HOOKS
+from taskmq.codec.type_adapters import ADAPTER_FINDERS, TypeAdapter
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -62,7 +62,7 @@ def _pydantic_adapter(kind: type) -> TypeAdapter | None:
     is_model = any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__[1:])
     if not is_model and not _is_pydantic_type(kind):
         return None
-    from .pydantic import MODELS, VALUES
+    from taskmq.codec.pydantic_adapters import MODELS, VALUES
 
     return MODELS if is_model else VALUES
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq import Config, ConfigError
-from taskmq.client.routing import Router
+from taskmq.base.name_advice import advice
+from taskmq.base.validation import nearest
 from taskmq.config import QueueConfig
-from taskmq.model.routes import check_router
+from taskmq.jobs.routes import check_router
 from taskmq.schedule import Schedule
-from taskmq.support.celery_words import advice
-from taskmq.support.validation import nearest
+from taskmq.tasks.routing import Router
 
 __all__ = ["AppSettings", "config_fields", "lowercase_keys", "read_settings"]
 

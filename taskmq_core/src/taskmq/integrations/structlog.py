@@ -11,8 +11,8 @@ import structlog
 from structlog.contextvars import bound_contextvars, get_contextvars
 
 from taskmq.call import Call
-from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
+from taskmq.tasks.middleware import Middleware, Run
 
 __all__ = ["StructlogContext"]
 

@@ -8,9 +8,9 @@ from opentelemetry import propagate, trace
 from opentelemetry.trace import Tracer
 
 from taskmq.app import App
+from taskmq.base.introspection.overrides import loop_safe
 from taskmq.events import AttachedSink, Event, JobDropped
 from taskmq.hooks import WorkerHook
-from taskmq.support.overrides import loop_safe
 
 from .spans import job_attributes
 from .tracing_middleware import RunTracing, SubmitTracing

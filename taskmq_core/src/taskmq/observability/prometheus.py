@@ -14,10 +14,10 @@ from prometheus_client import CollectorRegistry, start_http_server
 from prometheus_client.exposition import choose_encoder
 
 from taskmq.app import App
+from taskmq.base.threads.supervision import watch
+from taskmq.base.validation import parse_address
 from taskmq.errors import ConfigError
-from taskmq.support.supervision import watch
-from taskmq.support.to_thread import in_thread
-from taskmq.support.validation import parse_address
+from taskmq.transport.to_thread import in_thread
 
 from .store_metrics import StoreCollector
 from .worker_metrics import WorkerMetrics

@@ -8,8 +8,8 @@ from typing import Any
 from opentelemetry.context import Context
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode, Tracer
 
-from taskmq.masking.output import MaskedJob, mask
-from taskmq.model.failures import describe
+from taskmq.admin.masking.output import MaskedJob, mask
+from taskmq.jobs.failures import describe
 
 __all__ = ["job_attributes", "record_error", "start_consumer_span", "start_producer_span"]
 

@@ -10,9 +10,9 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from taskmq.app import App
 from taskmq.errors import TaskmqError
-from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import QueueStats
 from taskmq.scheduler.manage import Schedules
+from taskmq.transport.stream_stats import stream_stats_of
 
 from .labels import MAX_QUEUES, OTHER
 

@@ -12,12 +12,12 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.trace import Link, Span, SpanContext, StatusCode, Tracer
 
+from taskmq.admin.masking.output import MaskedCall
 from taskmq.call import Call
 from taskmq.execution.run_secrets import jobs_of
-from taskmq.masking.output import MaskedCall
-from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
 from taskmq.steps.methods import STEP_TASKS
+from taskmq.tasks.middleware import Middleware, Run
 
 from .spans import job_attributes, record_error, start_consumer_span, start_producer_span
 

@@ -9,9 +9,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from taskmq.errors import PayloadUnavailable
+from taskmq.transport.payload_store import StoredPayload
 
 from .names import is_name, shard_of
-from .stored import StoredPayload
 
 __all__ = ["FilePayloadStore"]
 

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from _taskmq_first_use import SetupLock
+from taskmq.base.first_use import SetupLock
+from taskmq.base.threads.bounded_waits import long_wait
 from taskmq.codec import CIPHERTEXT, Payload
-from taskmq.envelope import Envelope, fingerprint, is_debounced
+from taskmq.codec.payload_references import OFFLOADED, Reference, dump_reference, load_reference
 from taskmq.errors import DecodeError, DecryptionError, EncodeError, PayloadLost, PayloadUnavailable
-from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference, load_reference
-from taskmq.support.active_job import HasConfig, call_in_job
-from taskmq.support.bounded_waits import long_wait
+from taskmq.jobs.active_job import HasConfig, call_in_job
+from taskmq.jobs.envelope import Envelope, fingerprint, is_debounced
 
 from .names import DEBOUNCED, Kind, is_name, name_of
 from .store import PayloadStore
@@ -27,7 +27,7 @@ from .store import PayloadStore
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-    from taskmq.encryption.cipher import Cipher
+    from taskmq.transports.encryption.cipher import Cipher
 
 __all__ = ["Offload"]
 
@@ -87,7 +87,7 @@ class Offload:
     def sending(self) -> Iterator[Callable[[Envelope], Envelope]]:
         """A `send` for a batch, which writes several payloads at a time. They are all stored when
         the block ends."""
-        from taskmq.support.store_threads import STORE_THREADS  # imported late, to save memory
+        from taskmq.base.threads.store_threads import STORE_THREADS  # imported late, to save memory
 
         writes: deque[Future[None]] = deque()
 

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from taskmq.errors import ConfigError, PayloadUnavailable
+from taskmq.transport.payload_store import StoredPayload
 
 from .names import is_name, shard_of
-from .stored import StoredPayload
 
 __all__ = ["FsspecPayloadStore"]
 

@@ -8,11 +8,11 @@ from typing import Protocol
 from urllib.parse import unquote
 
 from taskmq.errors import ConfigError
+from taskmq.transport.payload_store import StoredPayload
 
 from .files import FilePayloadStore
 from .names import job_of
 from .remote import FsspecPayloadStore
-from .stored import StoredPayload
 
 __all__ = ["PayloadStore", "StoredPayload", "job_of", "open_payload_store"]
 

@@ -15,9 +15,9 @@ from itertools import islice
 import msgspec
 
 from taskmq.codec import ENCRYPTED
-from taskmq.envelope import load, try_load
+from taskmq.codec.payload_references import OFFLOADED, load_reference
 from taskmq.errors import ConfigError, MessageError
-from taskmq.model.payload_references import OFFLOADED, load_reference
+from taskmq.jobs.envelope import load, try_load
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport

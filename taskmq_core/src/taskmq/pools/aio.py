@@ -28,6 +28,8 @@ from contextvars import Context
 from functools import partial
 from typing import Any, cast
 
+from taskmq.base.threads.renewing_executor import RenewingExecutor
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.execution.executor import (
     Attempt,
     Executor,
@@ -36,8 +38,6 @@ from taskmq.execution.executor import (
     runs_on_loop,
 )
 from taskmq.execution.interruption import UNWIND_GRACE
-from taskmq.support.renewing_executor import RenewingExecutor
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, was_interrupted

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
     from taskmq.config import Config
     from taskmq.hooks import WorkerHook
-    from taskmq.model.job_logs import LogLine
+    from taskmq.transport.documents.job_logs import LogLine
 
 __all__ = [
     "AnnouncesShutdown",

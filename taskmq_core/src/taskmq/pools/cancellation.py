@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from taskmq.context import CoroutineContext
 from taskmq.errors import JobCancelled, SoftTimeLimit
-from taskmq.model.deliveries import ReleaseInPlace
+from taskmq.jobs.deliveries import ReleaseInPlace
+from taskmq.tasks.context import CoroutineContext
 from taskmq.transport import Delivery
 
 __all__ = ["CoroutineCanceller", "call_soon"]

@@ -13,7 +13,7 @@ import sys
 import threading
 from typing import Any
 
-from taskmq.context import active_context
+from taskmq.tasks.context import active_context
 
 __all__ = [
     "flush_standard_streams",

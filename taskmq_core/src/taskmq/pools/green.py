@@ -13,13 +13,13 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import Any
 
-from taskmq.context import TaskContext
-from taskmq.envelope import limits_of
 from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled
 from taskmq.execution.executor import internal_error_outcome, run_one
 from taskmq.execution.interruption import UNWIND_GRACE, is_at_most_once
 from taskmq.execution.outcomes import Killed
-from taskmq.model.deliveries import ReleaseInPlace, jobs_of
+from taskmq.jobs.deliveries import ReleaseInPlace, jobs_of
+from taskmq.jobs.envelope import limits_of
+from taskmq.tasks.context import TaskContext
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, Setting, was_interrupted

@@ -5,7 +5,7 @@ from __future__ import annotations
 import queue
 from collections.abc import Callable
 
-from taskmq.support.supervision import SupervisedThread
+from taskmq.base.threads.supervision import SupervisedThread
 
 __all__ = ["HelperThreads"]
 

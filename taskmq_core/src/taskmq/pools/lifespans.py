@@ -15,9 +15,9 @@ if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
     from concurrent.futures import Future
 
+    from taskmq.base.threads.event_loops import ContextOnLoop, LoopThread
     from taskmq.client.runtime import Runtime
     from taskmq.hooks import WorkerHook
-    from taskmq.support.event_loops import ContextOnLoop, LoopThread
 
 __all__ = ["Lifespans"]
 
@@ -48,7 +48,7 @@ class Lifespans:
         for hook in self._hooks:
             if (manager := hook.lifespan(self._runtime.app)) is None:
                 continue
-            from taskmq.support.event_loops import ContextOnLoop  # loads asyncio
+            from taskmq.base.threads.event_loops import ContextOnLoop  # loads asyncio
 
             held = ContextOnLoop(self._find_loop(), manager)
             self._open.append(held)
@@ -59,7 +59,7 @@ class Lifespans:
                 raise ConfigError(f"the application's startup failed: {_text(error)}") from error
 
     def _find_loop(self) -> AbstractEventLoop:
-        from taskmq.support.event_loops import LoopThread  # loads asyncio
+        from taskmq.base.threads.event_loops import LoopThread  # loads asyncio
 
         with self._starting:
             if self._loop is None:

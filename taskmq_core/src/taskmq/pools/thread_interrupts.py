@@ -12,8 +12,8 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
-from taskmq.context import TaskContext
 from taskmq.execution.interruption import UNWIND_GRACE
+from taskmq.tasks.context import TaskContext
 
 from .base import RunningJob
 

@@ -14,8 +14,8 @@ import time
 from collections import deque
 from collections.abc import Sequence
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.execution.executor import internal_error_outcome, run_one
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess

@@ -9,11 +9,11 @@ from typing import Any, Literal, Protocol, get_args, runtime_checkable
 
 import msgspec
 
-from taskmq.durations import Duration
+from taskmq.base.durations import Duration
+from taskmq.base.units import OptionalSeconds, Seconds, initially, to_seconds
+from taskmq.base.validation import Check, boolean, count, name_of, not_negative, one_of, optional
 from taskmq.errors import ConfigError
-from taskmq.model.options import DURATIONS
-from taskmq.support.units import OptionalSeconds, Seconds, initially, to_seconds
-from taskmq.support.validation import Check, boolean, count, name_of, not_negative, one_of, optional
+from taskmq.jobs.options import DURATIONS
 
 from .rules import At, Cron, Every, Rule
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError
-from taskmq.support.validation import nearest
 
 __all__ = ["DAY", "HOUR", "MINUTE", "MONTH", "WEEKDAY", "Field", "Fields", "parse"]
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from taskmq.base.units import Seconds, to_seconds
+from taskmq.base.validation import nearest, positive
 from taskmq.errors import ConfigError
-from taskmq.support.units import Seconds, to_seconds
-from taskmq.support.validation import nearest, positive
 
 from .fields import parse
 from .zoned import next_instant

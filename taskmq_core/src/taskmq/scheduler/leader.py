@@ -6,9 +6,9 @@ import logging
 import os
 import socket
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.errors import TransportError
-from taskmq.model.ids import new_id
+from taskmq.jobs.ids import new_id
 from taskmq.transport import NamedLeases
 
 __all__ = ["RENEW", "TTL", "Leadership"]

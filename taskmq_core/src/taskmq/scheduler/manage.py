@@ -9,9 +9,9 @@ import msgspec
 
 from taskmq.admin.control import author
 from taskmq.app import App
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.schedule import Schedule
-from taskmq.support.validation import nearest
 
 from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import extra_job_of, with_submitters_scope

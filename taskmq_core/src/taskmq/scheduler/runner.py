@@ -10,12 +10,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from taskmq.app import App
-from taskmq.durations import Duration
+from taskmq.base.durations import Duration
+from taskmq.base.threads.bounded_waits import wait_interruptibly
+from taskmq.base.threads.supervision import SupervisedThread, report_failure
+from taskmq.base.units import to_seconds
 from taskmq.errors import ConfigError, SchemaMismatch, StoreCorrupt, TransportError, UnknownSchedule
 from taskmq.schedule import Schedule
-from taskmq.support.bounded_waits import wait_interruptibly
-from taskmq.support.supervision import SupervisedThread, report_failure
-from taskmq.support.units import to_seconds
 from taskmq.transport import Listener
 
 from .leader import RENEW, Leadership

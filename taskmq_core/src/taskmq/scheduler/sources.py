@@ -6,8 +6,8 @@ import logging
 import threading
 
 from taskmq.app import App
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.schedule.source import ScheduleSource
-from taskmq.support.supervision import SupervisedThread
 
 from .leader import RENEW, Leadership
 

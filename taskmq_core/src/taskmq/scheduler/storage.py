@@ -10,8 +10,8 @@ import msgspec
 
 from taskmq.codec import CIPHERTEXT
 from taskmq.errors import DecryptionError, SchemaMismatch, TaskmqError
-from taskmq.model.documents import SCHEDULE_KIND, Document, DocumentChange
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import SCHEDULE_KIND, Document, DocumentChange
+from taskmq.jobs.ids import new_id
 from taskmq.schedule import Schedule
 from taskmq.transport import Documents
 

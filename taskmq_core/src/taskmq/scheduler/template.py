@@ -8,18 +8,18 @@ from typing import Any, NamedTuple
 import msgspec
 
 from taskmq.app import App
+from taskmq.base.warn_once import warn_once
 from taskmq.call import Call
 from taskmq.client.capability_checks import check_jobs
 from taskmq.codec import TAGGED
-from taskmq.envelope import Envelope, Sealed
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import ConfigError, TaskmqError, TransportError, UnknownTask
-from taskmq.model.key_scopes import check_scope
-from taskmq.model.limits import Capacity
-from taskmq.model.options import OPTION_NAMES
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.envelope import Envelope, Sealed
+from taskmq.jobs.key_scopes import check_scope
+from taskmq.jobs.limits import Capacity
+from taskmq.jobs.options import OPTION_NAMES
 from taskmq.schedule import Schedule
 from taskmq.schedule.definition import OWN_OPTIONS
-from taskmq.support.warn_once import warn_once
 
 __all__ = [
     "DUE_AT",

@@ -13,7 +13,6 @@ import msgspec
 
 from taskmq.app import App
 from taskmq.client.enqueue import submitted_event
-from taskmq.envelope import Envelope
 from taskmq.errors import (
     IdempotencyConflict,
     MessageError,
@@ -23,10 +22,11 @@ from taskmq.errors import (
     TransportError,
     UnknownDependency,
 )
+from taskmq.jobs.active_job import call_in_job
+from taskmq.jobs.envelope import Envelope
 from taskmq.schedule import At, Schedule, runs_due
 from taskmq.states import TERMINAL
-from taskmq.support.active_job import call_in_job
-from taskmq.tasks import Task
+from taskmq.tasks.task import Task
 from taskmq.transport import Enqueued
 
 from .agenda import Agenda

@@ -10,9 +10,9 @@ from functools import partial
 from typing import Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary
 
-from taskmq.support.to_thread import has_transaction_thread, in_job_thread, submit_in_thread
 from taskmq.transactions.base import Transaction
 from taskmq.transactions.watch import Skip
+from taskmq.transport.to_thread import has_transaction_thread, in_job_thread, submit_in_thread
 
 from .definitions import Waiting
 from .journal import Journal

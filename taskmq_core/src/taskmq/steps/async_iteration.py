@@ -6,7 +6,7 @@ import inspect
 from collections.abc import AsyncIterable, AsyncIterator
 from typing import Any
 
-from taskmq.support.to_thread import has_transaction_thread, in_job_thread
+from taskmq.transport.to_thread import has_transaction_thread, in_job_thread
 
 from .aio import ask_databases, beside_transactions, blocking, callers_of
 from .iteration import Iteration, iterable

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec.structs import replace
 
 from taskmq.call import Call
-from taskmq.envelope import Dependency
 from taskmq.errors import (
     JobExpired,
     JobRevoked,
@@ -23,11 +22,12 @@ from taskmq.errors import (
     ResultError,
     StepError,
 )
-from taskmq.model.ids import new_id
-from taskmq.model.step_records import ChildOutcome, Step
+from taskmq.jobs.active_job import note_failure
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.ids import new_id
 from taskmq.records import Loss
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.active_job import note_failure
+from taskmq.transport.documents.step_records import ChildOutcome, Step
 
 from .commits import Held
 from .definitions import Invocation, Waiting
@@ -36,7 +36,7 @@ from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
 from .journal import Journal
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
+    from taskmq.tasks.context import TaskContext
 
 __all__ = ["Children"]
 

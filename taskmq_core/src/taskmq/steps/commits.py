@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
+from taskmq.base.urls import sqlite_path
 from taskmq.errors import ConfigError
-from taskmq.support.active_job import injected_values
-from taskmq.support.urls import sqlite_path
+from taskmq.jobs.active_job import injected_values
 from taskmq.transactions.base import Answer, CommitState, PendingCommit, Transaction
 from taskmq.transactions.watch import TransactionWatch
 from taskmq.transport import TransactionalCheckpoints, known_capabilities

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from taskmq.envelope import Envelope, load
-from taskmq.model import step_records as records
-from taskmq.model.step_records import SentSignal
+from taskmq.jobs.envelope import Envelope, load
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport, checkpoints_of
+from taskmq.transport.documents import step_records as records
+from taskmq.transport.documents.step_records import SentSignal
 
 from .definitions import REPLACES
 

@@ -11,7 +11,7 @@ from uuid import UUID
 
 import msgspec
 
-from taskmq.support.datetime_classes import REAL_CLASSES
+from taskmq.base.datetime_classes import REAL_CLASSES
 
 __all__ = ["NATIVE", "TYPES", "is_storable", "plain_cursor", "restore_cursor"]
 

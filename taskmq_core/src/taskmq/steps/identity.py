@@ -16,7 +16,7 @@ from typing import Protocol
 
 from taskmq.codec import Payload
 from taskmq.errors import StepError
-from taskmq.model.step_records import Kind, Step
+from taskmq.transport.documents.step_records import Kind, Step
 
 __all__ = ["Keys", "Scope", "active_scope", "check_name", "label_of"]
 

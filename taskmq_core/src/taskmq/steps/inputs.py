@@ -21,8 +21,8 @@ from uuid import UUID
 
 import msgspec
 
-from taskmq.model.standard_types import mapped_state
-from taskmq.support.datetime_classes import REAL_CLASSES
+from taskmq.base.datetime_classes import REAL_CLASSES
+from taskmq.codec.standard_types import mapped_state
 
 __all__ = ["bound_values", "describe", "digest", "digests", "split_digests"]
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from taskmq.call import Call, Options
 from taskmq.codec import JSON
-from taskmq.envelope import Dependency
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import (
     DecodeError,
     DecryptionError,
@@ -19,21 +19,21 @@ from taskmq.errors import (
     StoreFull,
     TransportUnavailable,
 )
-from taskmq.model import step_records as records
-from taskmq.model.deliveries import DEDUP_PREFIX, OUTAGE_DELAY, ParkWithoutKey
-from taskmq.model.failures import describe
-from taskmq.model.key_scopes import dedup_claim
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.deliveries import DEDUP_PREFIX, OUTAGE_DELAY, ParkWithoutKey
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.failures import describe
+from taskmq.jobs.key_scopes import dedup_claim
 from taskmq.records import Loss
 from taskmq.states import JobState
 from taskmq.transport import checkpoints_of
+from taskmq.transport.documents import step_records as records
 
 from .continuations import latest_job
 from .definitions import DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
-    from taskmq.context import TaskContext
+    from taskmq.tasks.context import TaskContext
 
 __all__ = [
     "DELIVER_OUTCOME",

@@ -27,13 +27,13 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
-from taskmq.model import step_records as records
-from taskmq.model.deliveries import INDEFINITELY, OUTAGE_DELAY, ParkWithoutKey, ReleaseInPlace
-from taskmq.model.step_records import ChildOutcome, Kind, Records, SentSignal, Step
-from taskmq.model.value_checks import ValueCheck, result_check
+from taskmq.jobs.active_job import active_context, without_retries
+from taskmq.jobs.deliveries import INDEFINITELY, OUTAGE_DELAY, ParkWithoutKey, ReleaseInPlace
+from taskmq.jobs.value_checks import ValueCheck, result_check
 from taskmq.states import JobState
-from taskmq.support.active_job import active_context, without_retries
 from taskmq.transport import LeaseStatus, checkpoints_of
+from taskmq.transport.documents import step_records as records
+from taskmq.transport.documents.step_records import ChildOutcome, Kind, Records, SentSignal, Step
 
 from .commits import Commits, Held
 from .continuations import inherited_signals

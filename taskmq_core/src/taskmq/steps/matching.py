@@ -10,7 +10,7 @@ import threading
 from collections.abc import Mapping
 
 from taskmq.errors import StepError
-from taskmq.model.step_records import Step
+from taskmq.transport.documents.step_records import Step
 
 from .definitions import Invocation
 from .inputs import split_digests

@@ -10,11 +10,11 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from taskmq.base.units import DURATION_EXAMPLE, parse_duration
 from taskmq.errors import SignalTimeout, StepError
-from taskmq.model.ids import new_id
-from taskmq.model.step_records import Step
-from taskmq.support.units import DURATION_EXAMPLE, parse_duration
+from taskmq.jobs.ids import new_id
 from taskmq.transport import clock_offset
+from taskmq.transport.documents.step_records import Step
 
 from .definitions import Duration, Invocation, Signal, Waiting
 from .identity import check_name

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from taskmq.codec import Payload
 from taskmq.errors import EncodeError, MessageTooLarge, StepError
-from taskmq.model.ids import new_id
-from taskmq.model.step_records import ChildOutcome, Item, Step
+from taskmq.jobs.ids import new_id
 from taskmq.transactions.base import CommitState, PendingCommit
 from taskmq.transactions.drivers import is_in_transaction
+from taskmq.transport.documents.step_records import ChildOutcome, Item, Step
 
 from .commits import Held
 from .cursors import plain_cursor, restore_cursor

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.codec import CodecRegistry
 from taskmq.config import Config
-from taskmq.envelope import Envelope
+from taskmq.jobs.envelope import Envelope
 from taskmq.transactions.base import JobWithTransactions
 from taskmq.transport import Delivery, Transport
 

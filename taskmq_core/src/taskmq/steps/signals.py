@@ -10,11 +10,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from taskmq.errors import JobFinished, TransportError, UnknownJob
-from taskmq.model import step_records as records
-from taskmq.model.documents import job_kind
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import job_kind
+from taskmq.jobs.ids import new_id
 from taskmq.records import JobRecord
 from taskmq.transport import checkpoints_of, known_capabilities
+from taskmq.transport.documents import step_records as records
 
 from .continuations import latest_job
 from .identity import check_name

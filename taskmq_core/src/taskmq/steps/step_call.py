@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from taskmq.codec import Payload
 from taskmq.errors import EncodeError, MessageError, StepError
-from taskmq.model.step_records import Step
 from taskmq.transactions.base import Transaction, current_caller
 from taskmq.transactions.watch import Snapshot, split_atomic, written_between
+from taskmq.transport.documents.step_records import Step
 
 from .definitions import Invocation, active_step
 from .handles import has_handles, with_handles, without_handles

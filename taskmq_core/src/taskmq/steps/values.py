@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from taskmq.codec import Payload
+from taskmq.codec.argument_conversion import convert
 from taskmq.errors import EncodeError, MessageTooLarge
-from taskmq.model.argument_conversion import convert
-from taskmq.model.value_checks import UNANNOTATED_RESULT, ValueCheck
+from taskmq.jobs.value_checks import UNANNOTATED_RESULT, ValueCheck
 
 if TYPE_CHECKING:
     from .protocols import StepRuntime

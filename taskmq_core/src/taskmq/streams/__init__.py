@@ -1,6 +1,6 @@
 """Consume and publish Redis Streams from the workers that run an app's tasks."""
 
-from taskmq.model.stream_stats import StreamStats
+from taskmq.transport.stream_stats import StreamStats
 
 from .api import Streams
 from .entries import Entry, current_entry

@@ -7,15 +7,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from taskmq.app import App
-from taskmq.client.decorators import TaskBase, TaskDecorator, TaskOptions
+from taskmq.base.validation import boolean, identifier, optional
+from taskmq.base.warn_once import warn_once
 from taskmq.errors import ConfigError
-from taskmq.model.stream_stats import StreamStats
-from taskmq.support.active_job import call_in_job
-from taskmq.support.to_thread import in_thread
-from taskmq.support.validation import boolean, identifier, optional
-from taskmq.support.warn_once import warn_once
-from taskmq.tasks import FunctionTask
+from taskmq.jobs.active_job import call_in_job
+from taskmq.tasks.decorators import TaskBase, TaskDecorator, TaskOptions
+from taskmq.tasks.task import FunctionTask
 from taskmq.transport import Transport
+from taskmq.transport.stream_stats import StreamStats
+from taskmq.transport.to_thread import in_thread
 
 from .decoding import Decode, Handler, entry_decoder, payload_decoder
 from .depth import stats_of

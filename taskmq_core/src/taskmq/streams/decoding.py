@@ -9,13 +9,13 @@ from typing import Any
 
 import msgspec
 
+from taskmq.codec.argument_conversion import ArgumentConverter, convert
+from taskmq.codec.decimal_fields import has_decimal, with_decimal_text
+from taskmq.codec.exact_numbers import load_exact
+from taskmq.codec.standard_types import is_scalar_type
+from taskmq.codec.type_adapters import TypeAdapters
 from taskmq.errors import DecodeError, PayloadLost
-from taskmq.model.argument_conversion import ArgumentConverter, convert
-from taskmq.model.decimal_fields import has_decimal, with_decimal_text
-from taskmq.model.exact_numbers import load_exact
-from taskmq.model.standard_types import is_scalar_type
-from taskmq.model.type_adapters import TypeAdapters
-from taskmq.tasks import FunctionTask
+from taskmq.tasks.task import FunctionTask
 
 from .entries import ARGUMENT, JSON_FIELDS, PAYLOAD, TRACE_FIELDS, Entry, bytes_of, entry_of
 

@@ -11,8 +11,8 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from taskmq.config import Config
-from taskmq.envelope import Envelope, load
-from taskmq.model.failures import describe
+from taskmq.jobs.envelope import Envelope, load
+from taskmq.jobs.failures import describe
 from taskmq.transport import DeadLetter, Delivery
 
 from .decoding import UndecodableEntry

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model.stream_stats import StreamStats
+from taskmq.transport.stream_stats import StreamStats
 
 from .consumers import RELEASED
 from .entries import added_at

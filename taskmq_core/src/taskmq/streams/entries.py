@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from taskmq.context import current_task
 from taskmq.errors import TaskmqError
+from taskmq.tasks.context import current_task
 
 __all__ = [
     "ARGUMENT",

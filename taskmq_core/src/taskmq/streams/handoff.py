@@ -13,8 +13,8 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.envelope import Envelope, Sealed, load
 from taskmq.errors import TransportError
+from taskmq.jobs.envelope import Envelope, Sealed, load
 from taskmq.records import Failure, JobRecord
 from taskmq.states import Event
 from taskmq.transport import (

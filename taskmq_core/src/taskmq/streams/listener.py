@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from collections.abc import Sequence
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import TransportError
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Listener
 
 from .reader import MIN_BACKOFF, Reader

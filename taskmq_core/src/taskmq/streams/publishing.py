@@ -10,12 +10,12 @@ from typing import Any
 
 import msgspec
 
+from taskmq.base.introspection.annotations import has_alternatives, parts_of
 from taskmq.codec import refuse_non_finite
-from taskmq.context import current_task
+from taskmq.codec.standard_types import advice_for, plain_scalar
+from taskmq.codec.type_adapters import TypeAdapters
 from taskmq.errors import EncodeError
-from taskmq.model.standard_types import advice_for, plain_scalar
-from taskmq.model.type_adapters import TypeAdapters
-from taskmq.support.annotations import has_alternatives, parts_of
+from taskmq.tasks.context import current_task
 
 from .entries import JSON_FIELDS, TRACE_FIELDS
 from .server import Command

@@ -7,11 +7,11 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
 
-from taskmq.clock import Clock, SystemClock
+from taskmq.base.clock import Clock, SystemClock
 from taskmq.errors import PayloadLost, TransportError, TransportUnavailable, WorkerLost
-from taskmq.model.failures import describe
-from taskmq.model.silent_holders import SilentHolders
+from taskmq.jobs.failures import describe
 from taskmq.transport import DeadLetter, Delivery, Transport
+from taskmq.transport.local_lease_grace import SilentHolders
 
 from . import cleanup
 from .consumers import RELEASED, Consumer, consumers_of, remove_if_empty

@@ -7,10 +7,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
+from taskmq.base.urls import normalized, without_passwords
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model.server_clock import ServerClock
-from taskmq.support.urls import normalized, without_passwords
+from taskmq.transport.server_clock import ServerClock
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.errors import FAILURES, translate
 from taskmq.transports.redis.failover import open_link

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from taskmq.errors import WorkerLost
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.transport import (
     Ack,
     DeadLetter,

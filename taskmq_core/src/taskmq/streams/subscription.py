@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from taskmq.base.introspection.annotations import Unresolved, hints_of
 from taskmq.config import Config
-from taskmq.envelope import VERSION, Envelope
 from taskmq.errors import ConfigError
-from taskmq.model.limits import render
-from taskmq.support.annotations import Unresolved, hints_of
-from taskmq.tasks import FunctionTask
+from taskmq.jobs.envelope import VERSION, Envelope
+from taskmq.jobs.limits import render
+from taskmq.tasks.task import FunctionTask
 
 from .decoding import Handler
 from .server import StreamServer

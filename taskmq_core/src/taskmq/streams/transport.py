@@ -14,9 +14,6 @@ from msgspec.structs import replace
 
 from taskmq.app import App
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.model.forwarding import ForwardingTransport
-from taskmq.model.merging import added_stats, combined, remainder
-from taskmq.model.stream_stats import StreamStats
 from taskmq.records import QueueStats, Reclaimed, WorkerRecord
 from taskmq.transport import (
     MAX_YIELDS,
@@ -30,6 +27,9 @@ from taskmq.transport import (
     Settlement,
     Transport,
 )
+from taskmq.transport.merged_sources import added_stats, combined, remainder
+from taskmq.transport.stream_stats import StreamStats
+from taskmq.transport.wrappers import ForwardingTransport
 
 from .depth import stats_of
 from .handoff import apply_outcomes

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.durations import Duration
-from taskmq.support.units import to_seconds
+from taskmq.base.clock import Clock, SystemClock
+from taskmq.base.durations import Duration
+from taskmq.base.units import to_seconds
 
 __all__ = ["FakeClock", "fake_clock_of", "freeze_time"]
 
@@ -19,7 +19,7 @@ START = 1_700_000_000.0
 
 
 class FakeClock:
-    """A `taskmq.clock.Clock` that the test controls. Thread-safe.
+    """A `taskmq.base.clock.Clock` that the test controls. Thread-safe.
 
     ``advance`` moves the wall clock and the monotonic clock together. ``set`` moves only the wall
     clock, as an administrator or NTP does, and may move it backwards.

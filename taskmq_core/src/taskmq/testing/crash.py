@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from taskmq.envelope import load
 from taskmq.errors import MessageError
+from taskmq.jobs.envelope import load
 from taskmq.transport import Delivery, Exchange, Nack, Reservation, Settlement, Transport
 
 from .wrapper import TransportWrapper

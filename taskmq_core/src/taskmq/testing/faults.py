@@ -19,9 +19,9 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
-import _taskmq_late_binding as late_binding
+from taskmq.base import late_binding
+from taskmq.base.units import Seconds, convert_durations, initially
 from taskmq.errors import TransportUnavailable
-from taskmq.support.units import Seconds, convert_durations, initially
 from taskmq.transport import (
     Delivery,
     Exchange,

@@ -12,12 +12,12 @@ from functools import partial
 from typing import Any, TypeVar
 
 from taskmq.app import App
+from taskmq.base.threads.event_loops import can_wait_for, run_coroutine
+from taskmq.base.threads.store_threads import run_call
 from taskmq.execution.executor import Executor
 from taskmq.execution.frameworks import DEFAULT, caller_loop, framework_of
 from taskmq.pools import Pool, Setting
 from taskmq.pools.aio import AsyncioPool
-from taskmq.support.event_loops import can_wait_for, run_coroutine
-from taskmq.support.store_threads import run_call
 from taskmq.worker import Worker
 
 __all__ = ["LoopOfTest", "in_new_thread", "wait_for"]

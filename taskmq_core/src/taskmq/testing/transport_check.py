@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from _taskmq_signatures import signature_of
+from taskmq.base.introspection.signatures import signature_of
 from taskmq.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -19,19 +19,19 @@ from functools import partial
 from typing import Any, Literal
 
 from taskmq.app import App
+from taskmq.base.durations import Duration
+from taskmq.base.threads.event_loops import LoopThread, running_loop
+from taskmq.base.units import to_seconds
 from taskmq.client.optional_stores import make_outbox
 from taskmq.client.task_declarations import tasks_with_rules
 from taskmq.config import Config
-from taskmq.durations import Duration
 from taskmq.errors import ConfigError, TransportUnavailable, UnknownTask
 from taskmq.execution.eager import EagerRunner, SkippingClock
 from taskmq.execution.frameworks import DEFAULT, framework_of
 from taskmq.frontend import FrontEndApp
 from taskmq.records import JobFilter, JobRecord
 from taskmq.scheduler import Scheduler
-from taskmq.support.event_loops import LoopThread, running_loop
-from taskmq.support.units import to_seconds
-from taskmq.tasks import Task
+from taskmq.tasks.task import Task
 from taskmq.transport import Reservation, Transport
 from taskmq.transports.memory import MemoryTransport
 from taskmq.worker import Worker, WorkerReport

@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from functools import wraps
 from typing import Any, TypeVar, cast
 
-from taskmq.model.forwarding import ForwardingTransport, StoreWrapper
-from taskmq.model.scans import JobScan, ScanPage
 from taskmq.transport import Delivery, ReopenSpec, Reservation, Settled, Settlement
+from taskmq.transport.scans import JobScan, ScanPage
+from taskmq.transport.wrappers import ForwardingTransport, StoreWrapper
 
 __all__ = ["TransportWrapper"]
 

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, suppress
 from contextvars import ContextVar
 from typing import Any, NamedTuple, Protocol, cast
 
-from taskmq._active_context import running_job
+from taskmq.base.active_context import running_job
 
 __all__ = [
     "Answer",

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
-from taskmq.support.async_drivers import is_async_connection
+from taskmq.base.drivers.async_drivers import is_async_connection
 
 from .base import Answer, CommitState, PendingCommit, Transaction
 from .drivers import is_in_transaction

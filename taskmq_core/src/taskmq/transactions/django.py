@@ -14,8 +14,8 @@ from asgiref.sync import SyncToAsync, sync_to_async
 from django.db.backends.signals import connection_created
 from django.db.transaction import Atomic
 
+from taskmq.base.drivers.django_private import is_from_test_case
 from taskmq.errors import StepError
-from taskmq.support.django_private import is_from_test_case
 
 from .base import (
     Answer,

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import Any
 
-from taskmq.support.imports import Library
+from taskmq.base.imports import Library
 
 from .base import Answer, SessionCounts
 

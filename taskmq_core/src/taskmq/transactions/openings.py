@@ -7,7 +7,7 @@ import sys
 import threading
 from typing import Any
 
-from taskmq.support.imports import Library
+from taskmq.base.imports import Library
 
 from .base import active_context
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Any
 
-from taskmq.support.async_drivers import async_driver
+from taskmq.base.drivers.async_drivers import async_driver
 
 from .base import Answer
 from .drivers import POSTGRES, is_in_transaction, is_sqlite, library_of

@@ -17,8 +17,8 @@ from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import Session, SessionTransaction
 
-from _taskmq_first_use import once
-from taskmq.model.standard_types import mapped_state
+from taskmq.base.first_use import once
+from taskmq.codec.standard_types import mapped_state
 
 from .base import (
     Answer,

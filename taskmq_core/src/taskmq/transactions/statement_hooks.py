@@ -14,7 +14,7 @@ from collections.abc import Callable, Generator
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from taskmq.support.imports import Library
+from taskmq.base.imports import Library
 
 from .drivers import library_of
 from .reported import Statement

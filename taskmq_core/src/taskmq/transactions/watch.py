@@ -6,8 +6,8 @@ import sys
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from taskmq.model.standard_types import is_mapped
-from taskmq.support.to_thread import in_thread
+from taskmq.codec.standard_types import is_mapped
+from taskmq.transport.to_thread import in_thread
 
 from .base import AtomicFunction, JobWithTransactions, Transaction, current_caller
 from .c_drivers import Psycopg2Transaction, Sqlite3Transaction

@@ -14,8 +14,9 @@ from heapq import nsmallest
 from itertools import accumulate
 from typing import Protocol
 
-from taskmq.model.weighted_turns import Turns
 from taskmq.transport import MAX_POSITION
+
+from ._weighted_queues import Turns
 
 __all__ = ["FEW_QUEUES", "LOOKAHEAD", "Line", "aged_position", "oldest_queues", "plan_steps"]
 

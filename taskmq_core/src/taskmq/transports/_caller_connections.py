@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from taskmq.base.drivers.async_bridge import BridgedConnection
+from taskmq.base.drivers.async_drivers import is_async_connection
 from taskmq.errors import ConfigError
-from taskmq.support.async_bridge import BridgedConnection
-from taskmq.support.async_drivers import is_async_connection
 
 __all__ = ["driver_connection"]
 

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from taskmq.envelope import Sealed
 from taskmq.errors import QueueFull
-from taskmq.model.limits import Capacity
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.limits import Capacity
 
 __all__ = ["DROPPED", "Room", "make_room"]
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
-from taskmq.model.limits import Fair
+from taskmq.jobs.limits import Fair
 
 __all__ = ["DEFAULT_KEY", "UNIT", "FairScheduler", "FairState", "Line", "Turn"]
 

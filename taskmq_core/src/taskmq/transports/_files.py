@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 
-from taskmq.support.package_data import read_text
+from taskmq.base.package_data import read_text
 
 from ._sql_constants import substitute
 

@@ -26,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from taskmq.model.limits import Limit, following, opens_at, room
+from taskmq.jobs.limits import Limit, following, opens_at, room
 
 __all__ = ["GateState", "Gates", "Lane", "pause_gate"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from taskmq.envelope import Envelope, Sealed, has_keys
+from taskmq.jobs.envelope import Envelope, Sealed, has_keys
 
 __all__ = ["all_plain", "is_unconstrained"]
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import re
 
-from taskmq.envelope import DAY
-from taskmq.model import declarations
-from taskmq.model.deliveries import ON_HOLD
-from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION
-from taskmq.model.ids import ALPHABET
-from taskmq.model.limits import MAX_KEY_LENGTH
-from taskmq.model.storage import RECHECK_AFTER
+from taskmq.jobs.deliveries import ON_HOLD
+from taskmq.jobs.documents import JOB_KIND_PREFIX, JOB_REVISION
+from taskmq.jobs.envelope import DAY
+from taskmq.jobs.ids import ALPHABET
+from taskmq.jobs.limits import MAX_KEY_LENGTH
 from taskmq.transport import MAX_BATCH_BYTES
+from taskmq.transport.documents import declarations
+from taskmq.transport.storage import RECHECK_AFTER
 
 from ._aging import FEW_QUEUES, LOOKAHEAD
 from ._fair import UNIT

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord
 from taskmq.states import JobState
 

@@ -16,12 +16,12 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.envelope import Envelope, Sealed, fingerprint, load
+from taskmq.base import deadlines
+from taskmq.base.slices import pages_of
 from taskmq.errors import IdempotencyConflict, TransportError, TransportUnavailable
-from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.ids import new_id
-from taskmq.support import deadlines
-from taskmq.support.slices import pages_of
+from taskmq.jobs.documents import Document, DocumentChange
+from taskmq.jobs.envelope import Envelope, Sealed, fingerprint, load
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Enqueued
 
 __all__ = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from taskmq.support.bounded_waits import Wakeup
+from taskmq.base.threads.bounded_waits import Wakeup
 
 __all__ = ["TokenListener"]
 

@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import UnsupportedJob
-from taskmq.model.deliveries import ON_HOLD
-from taskmq.model.limits import KEY_PREFIX, Limit, Unique, entry_name, ordered_limit
+from taskmq.jobs.deliveries import ON_HOLD
+from taskmq.jobs.envelope import VERSION, Envelope, Sealed
+from taskmq.jobs.limits import KEY_PREFIX, Limit, Unique, entry_name, ordered_limit
 from taskmq.states import TERMINAL, JobState
 
 __all__ = [

@@ -20,14 +20,14 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Match, Route, Router
 
 from taskmq import errors
+from taskmq.admin.masking.redaction import load_hook
 from taskmq.app import App
+from taskmq.base.text import shortened
+from taskmq.base.units import zone_of
+from taskmq.base.urls import without_passwords
 from taskmq.frontend import FrontEndApp
-from taskmq.masking.redaction import load_hook
-from taskmq.model.event_source import event_source_of
-from taskmq.support.text import shortened
-from taskmq.support.units import zone_of
-from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
+from taskmq.transport.event_source import event_source_of
 
 from .access import AccessMiddleware, AccessPolicy, Authenticate
 from .actions import ACTIONS, enabled_actions, perform

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import asdict
 
-from taskmq.history.report import Point
+from taskmq.admin.history.report import Point
 
 from .charts import HEIGHT, WIDTH, round_up
 

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.app import App
+from taskmq.base.units import parse_past_instant, parse_when, refuse_unix_time
+from taskmq.codec.exact_numbers import load_input
 from taskmq.errors import ConfigError
-from taskmq.model.exact_numbers import load_input
-from taskmq.model.remote_control import RemoteControl
 from taskmq.records import WorkerRecord
-from taskmq.support.units import parse_past_instant, parse_when, refuse_unix_time
 from taskmq.transport import Documents, Transport, keeps_jobs
+from taskmq.transport.remote_control import RemoteControl
 
 from .job_data import JobData
 from .monitor import CompletedStore, Monitor, ObservedStore

@@ -6,10 +6,10 @@ import math
 import random
 from typing import NamedTuple
 
+from taskmq.admin.history.figures import ErrorGroup, Figures, Histogram
+from taskmq.admin.history.periods import DAY, HOUR, MINUTE
+from taskmq.admin.history.writer import HistoryWriter
 from taskmq.app import App
-from taskmq.history.figures import ErrorGroup, Figures, Histogram
-from taskmq.history.periods import DAY, HOUR, MINUTE
-from taskmq.history.writer import HistoryWriter
 
 from .sampler import MIN_INTERVAL, Point
 

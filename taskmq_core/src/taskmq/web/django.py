@@ -20,11 +20,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from taskmq.app import App
-from taskmq.client.adoption import adopter
 from taskmq.errors import ConfigError
 from taskmq.frontend import FrontEndApp
 from taskmq.integrations.django.permissions import ACT, VIEW, create_after_migrate
 from taskmq.integrations.django.project import active_app
+from taskmq.tasks.adoption import adopter
 
 from .access import HEADERS, User
 from .actions import enabled_actions

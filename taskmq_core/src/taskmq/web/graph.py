@@ -11,9 +11,9 @@ from math import inf
 
 from taskmq.admin.jobs import dependencies_of
 from taskmq.execution.builtin_tasks import COLLECT
-from taskmq.model.ids import origin_of
-from taskmq.model.workflow_plans import Plan
+from taskmq.jobs.ids import origin_of
 from taskmq.records import JobRecord
+from taskmq.transport.documents.workflow_plans import Plan
 
 __all__ = ["Box", "Edge", "Graph", "graph_of"]
 

@@ -9,21 +9,21 @@ from typing import Any
 
 from taskmq.admin.job_logs import log_of
 from taskmq.admin.job_rows import JobRows, error_kind
+from taskmq.admin.masking.redaction import JSON_CODECS, Redact, Redaction
 from taskmq.admin.progress import native_reports, report_of
 from taskmq.admin.schedule_masking import masked_schedules
 from taskmq.admin.schedules import ExternalSchedule, ExternalSchedules
 from taskmq.client.runtime import Runtime
 from taskmq.codec import ENCRYPTED, SKIPPED, Payload
-from taskmq.envelope import SHORTENED, load
+from taskmq.codec.exact_numbers import dump_exact, load_exact
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import TaskmqError, TransportUnavailable
-from taskmq.masking.redaction import JSON_CODECS, Redact, Redaction
-from taskmq.model.added_jobs import has_only_added_ids
-from taskmq.model.event_source import TEXT
-from taskmq.model.exact_numbers import dump_exact, load_exact
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.envelope import SHORTENED, load
 from taskmq.records import JobRecord
 from taskmq.schedule import Schedule
 from taskmq.states import JobState
+from taskmq.transport.documents.added_jobs import has_only_added_ids
+from taskmq.transport.event_source import TEXT
 
 __all__ = ["JobData", "Redact", "Value", "error_kind"]
 

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from taskmq.admin.control import BATCH
 from taskmq.admin.jobs import look_up
 from taskmq.admin.operator_ports import backend_record_of
+from taskmq.base.slices import pages_of
 from taskmq.errors import TransportError, TransportUnavailable, UnknownJob
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.slices import pages_of
 
 from .context import Context
 

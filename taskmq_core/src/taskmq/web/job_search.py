@@ -10,12 +10,12 @@ from itertools import islice
 from taskmq.admin import jobs as stored_jobs
 from taskmq.admin.job_rows import ArgumentFilter
 from taskmq.admin.jobs import SearchPage, listed_jobs, search
+from taskmq.admin.masking.parameters import task_names
 from taskmq.errors import ConfigError
-from taskmq.masking.parameters import task_names
-from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq.steps.methods import STEP_TASKS
+from taskmq.transport.scans import JobScan
 
 from .context import Context, Fields
 from .monitor import Monitor

@@ -7,19 +7,19 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from taskmq.admin.encrypted_stores import refuse_plaintext
+from taskmq.admin.masking.redaction import JSON_CODECS
 from taskmq.app import App
-from taskmq.client.adoption import check_arguments
 from taskmq.codec import ENCRYPTED
-from taskmq.envelope import has_arguments, load
+from taskmq.codec.decimal_fields import with_decimal_text
+from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import ConfigError, MessageError
-from taskmq.masking.redaction import JSON_CODECS
-from taskmq.model.decimal_fields import with_decimal_text
-from taskmq.model.event_source import OBSERVED, event_source_of
-from taskmq.model.job_sending import NewJob
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.jobs.envelope import has_arguments, load
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
+from taskmq.tasks.adoption import check_arguments
 from taskmq.transport import keeps_jobs
+from taskmq.transport.event_source import OBSERVED, event_source_of
+from taskmq.transport.job_sending import NewJob
 
 __all__ = ["Submitted", "copy_of", "submit", "why_not_run_again"]
 

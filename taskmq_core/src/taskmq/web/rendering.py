@@ -12,8 +12,8 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse
 
 from taskmq.admin.diagnosis import format_duration
-from taskmq.support.package_data import read_text
-from taskmq.support.units import format_measured
+from taskmq.base.package_data import read_text
+from taskmq.base.units import format_measured
 
 from .bar_charts import bar_chart_of
 from .charts import chart_of

@@ -8,7 +8,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 
-from taskmq.support.package_data import read_bytes
+from taskmq.base.package_data import read_bytes
 
 __all__ = ["MEDIA_TYPES", "read_static", "serve_static"]
 

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-from taskmq.model.exact_numbers import load_input
+from taskmq.codec.exact_numbers import load_input
 
 __all__ = ["COOKIE", "csrf_token", "read_body", "read_form", "read_json"]
 

@@ -7,11 +7,11 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from taskmq.client.runtime import Runtime
-from taskmq.envelope import load
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
 from taskmq.execution.executor import Outcome
 from taskmq.execution.interruption import interrupted_settlement
+from taskmq.jobs.envelope import load
 from taskmq.pools.base import AnnouncesShutdown, LimitsThreads
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Release, Settlement
 

@@ -15,10 +15,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
+from taskmq.base.threads.bounded_waits import Wakeup
+from taskmq.base.threads.supervision import PartFailed, SupervisedThread
 from taskmq.execution.executor import Outcome
 from taskmq.records import Dropped
-from taskmq.support.bounded_waits import Wakeup
-from taskmq.support.supervision import PartFailed, SupervisedThread
 from taskmq.transport import Delivery, Listener, Release, Reserver, Settlement, WorkerQueues
 
 from .leases.withdrawal import Recall

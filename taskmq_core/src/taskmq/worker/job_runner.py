@@ -7,7 +7,6 @@ import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from taskmq.batching import batch_policy_of
 from taskmq.client.runtime import Runtime
 from taskmq.config import Config
 from taskmq.errors import ConfigError
@@ -16,10 +15,11 @@ from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor
 from taskmq.execution.unsuitable_tasks import unsuitable_tasks
 from taskmq.hooks import WorkerHook
+from taskmq.jobs.active_job import process_jobs
 from taskmq.pools import Pool, RunningJob, Setting
 from taskmq.pools.green import GreenPool
 from taskmq.pools.lifespans import Lifespans
-from taskmq.support.active_job import process_jobs
+from taskmq.tasks.batching import batch_policy_of
 from taskmq.transport import Delivery
 
 from .inbox import Inbox
@@ -162,7 +162,7 @@ def _job_logs_of(
     if not config.job_logs:
         return None
     from taskmq.execution.log_capture import LogCapture  # imported only if configured
-    from taskmq.model.job_logs import can_keep
+    from taskmq.transport.documents.job_logs import can_keep
 
     from .monitoring.job_logs import JobLogWriter
 

@@ -15,13 +15,13 @@ import logging
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
+from taskmq.base.stall_detection import LoopPhase
+from taskmq.base.threads.bounded_waits import wait_interruptibly
 from taskmq.client.optional_stores import make_cipher
 from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
 from taskmq.execution.executor import Outcome
 from taskmq.execution.interruption import interrupted_settlement
-from taskmq.support.bounded_waits import wait_interruptibly
-from taskmq.support.stall_detection import LoopPhase
 from taskmq.transport import Delivery, Exchange, Release
 
 from .dispatcher import BEHIND_LONG_JOBS, STOPPING, Dispatcher, HookDeliveries, has_reclaimed

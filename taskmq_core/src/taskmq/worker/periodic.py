@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from taskmq.support.supervision import SupervisedThread, check_watched
+from taskmq.base.threads.supervision import SupervisedThread, check_watched
 
 __all__ = ["PeriodicRunner"]
 

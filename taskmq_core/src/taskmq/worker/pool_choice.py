@@ -12,7 +12,7 @@ from taskmq.client.runtime import Runtime
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.execution.attempts import runs_on_loop
-from taskmq.tasks import Task
+from taskmq.tasks.task import Task
 from taskmq.transport import known_capabilities
 
 __all__ = ["can_use_processes", "default_pool", "in_process_pool"]

@@ -10,21 +10,21 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any
 
-from taskmq._extension_points import SCHEDULER
 from taskmq.app import App
+from taskmq.base.durations import Duration
+from taskmq.base.stall_detection import STUCK_AFTER
+from taskmq.base.threads.supervision import supervising
+from taskmq.base.units import to_seconds
+from taskmq.base.validation import limits_in_order
+from taskmq.base.worker_names import unique_name
+from taskmq.client.extension_points import SCHEDULER
 from taskmq.config import Config
-from taskmq.durations import Duration
 from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import RUN_HOOKS, WorkerHook, call_start_hooks, check_hook, hooks_of
-from taskmq.model.limits import Rate, check_rate, rate_of
-from taskmq.model.worker_names import unique_name
+from taskmq.jobs.limits import Rate, check_rate, rate_of
 from taskmq.pools import Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import ReportsLater, Suspendable
-from taskmq.support.stall_detection import STUCK_AFTER
-from taskmq.support.supervision import supervising
-from taskmq.support.units import to_seconds
-from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
 
 from .inbox import Inbox

@@ -8,25 +8,24 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
+from taskmq.base.clock import SystemClock
+from taskmq.base.deadlines import within
+from taskmq.base.idle_calls import IdleGate
+from taskmq.base.stall_detection import STORE_TIMEOUT, STUCK_AFTER
 from taskmq.client.capability_checks import check_priority_aging
 from taskmq.client.runtime import Runtime
-from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.execution.executor import Outcome
 from taskmq.execution.interruption import interrupted_settlement
 from taskmq.hooks import WorkerHook, call_hooks, call_start_hooks
-from taskmq.model import lease_grace
-from taskmq.model.deliveries import BatchDelivery
-from taskmq.model.limits import Rate
+from taskmq.jobs.deliveries import BatchDelivery
+from taskmq.jobs.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import CanBlock, SharesLeases
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.records import Dropped, WorkerRecord
-from taskmq.support.deadlines import within
-from taskmq.support.idle import IdleGate
-from taskmq.support.stall_detection import STORE_TIMEOUT, STUCK_AFTER
-from taskmq.transport import Delivery, Release, Settled, Settlement, keeps_jobs
+from taskmq.transport import Delivery, Release, Settled, Settlement, keeps_jobs, lease_grace
 
 from .dispatcher import HookDeliveries, Take
 from .flow.at_most_once import AtMostOnce
@@ -56,7 +55,7 @@ from .store.fetcher import Fetcher
 from .timing import REAL, Timing
 
 if TYPE_CHECKING:
-    from taskmq.outbox import Relays
+    from taskmq.client.outbox import Relays
 
 
 __all__ = ["Session"]
@@ -530,6 +529,6 @@ def _both(first: Callable[[T], None], second: Callable[[T], None] | None) -> Cal
 def _relay_of(runtime: Runtime) -> Relays | None:
     if not (outboxes := runtime.outboxes):
         return None
-    from taskmq.outbox import Relays  # imported only if configured
+    from taskmq.client.outbox import Relays  # imported only if configured
 
     return Relays(outboxes, runtime.clock)

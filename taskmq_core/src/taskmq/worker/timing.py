@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from taskmq.clock import real_monotonic
-from taskmq.model.ids import random_fraction
+from taskmq.base.clock import real_monotonic
+from taskmq.jobs.ids import random_fraction
 
 __all__ = ["REAL", "Timing"]
 

@@ -1,7 +1,7 @@
 """Workflows: graphs of dependent jobs that are stored atomically and need no coordinator."""
 
-from taskmq.model.workflow_plans import Head, Plan, PlannedNode
 from taskmq.records import LostJob
+from taskmq.transport.documents.workflow_plans import Head, Plan, PlannedNode
 
 from .builder import OnFailure, Workflow
 from .composition import Chain, Chord, Group, chain, chord, group

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from msgspec.structs import replace
 
+from taskmq.base.validation import name_of, one_of
 from taskmq.call import Call, CallOptions
 from taskmq.client.enqueue import WithDocuments
-from taskmq.client.final_jobs import other_ends
-from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model import workflow_plans
-from taskmq.model.ids import new_id
-from taskmq.model.workflow_plans import Plan, PlannedNode
-from taskmq.support.to_thread import submit_in_thread
-from taskmq.support.validation import name_of, one_of
-from taskmq.tasks import Task
+from taskmq.jobs.envelope import RunIf
+from taskmq.jobs.ids import new_id
+from taskmq.tasks.final_jobs import other_ends
+from taskmq.tasks.task import Task
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.documents.workflow_plans import Plan, PlannedNode
+from taskmq.transport.to_thread import submit_in_thread
 
 from .joins import Joins, without_final_copy
 from .mapping import check_inputs, collect_call, map_call

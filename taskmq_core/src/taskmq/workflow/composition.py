@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, cast, overload
 
+from taskmq.base.name_advice import explain_attributes
 from taskmq.call import Call, Partial
-from taskmq.client.chain_result import ChainResult
-from taskmq.context import current_app
+from taskmq.client.results.chain_result import ChainResult
+from taskmq.client.results.result import Result
 from taskmq.errors import ConfigError
 from taskmq.execution.builtin_tasks import COLLECT
-from taskmq.result import Result
-from taskmq.support.celery_words import explain_attributes
-from taskmq.support.to_thread import submit_in_thread
+from taskmq.tasks.context import current_app
+from taskmq.transport.to_thread import submit_in_thread
 
 from .builder import Workflow
 from .group_result import GroupResult

@@ -25,10 +25,10 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
-from taskmq.client.adoption import check_arguments
-from taskmq.envelope import RunIf
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError
-from taskmq.support.validation import nearest
+from taskmq.jobs.envelope import RunIf
+from taskmq.tasks.adoption import check_arguments
 
 from .builder import OnFailure, Workflow
 from .mapping import map_call

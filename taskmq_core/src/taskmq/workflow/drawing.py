@@ -5,9 +5,9 @@ from __future__ import annotations
 import importlib
 from collections.abc import Sequence
 
+from taskmq.base.text import printable_line
 from taskmq.errors import ConfigError
 from taskmq.states import JobState
-from taskmq.support.text import printable_line
 
 from .status import NodeStatus, WorkflowStatus
 

@@ -6,15 +6,15 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Generic, Literal, overload
 
-from taskmq.durations import Duration
+from taskmq.base.durations import Duration
+from taskmq.base.units import to_seconds
+from taskmq.client.results.result import Result, records_of
 from taskmq.errors import ResultError, TransportUnavailable
-from taskmq.model.ids import new_id
-from taskmq.model.job_states import PAGE
+from taskmq.jobs.ids import new_id
 from taskmq.records import JobRecord
-from taskmq.result import Result, records_of
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.to_thread import in_thread
-from taskmq.support.units import to_seconds
+from taskmq.transport.job_states import PAGE
+from taskmq.transport.to_thread import in_thread
 
 from .run import WorkflowRun
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from taskmq.call import Call
 from taskmq.client.named_calls import NamedTask
-from taskmq.envelope import Dependency, RunIf
 from taskmq.execution.builtin_tasks import COLLECT
+from taskmq.jobs.envelope import Dependency, RunIf
 from taskmq.steps.internal_jobs import TOP_PRIORITY
 
 from .mapping import collect_call
@@ -77,7 +77,7 @@ class Joins:
 
 def without_final_copy(call: Call[Any], node: Node, nodes: Sequence[Node]) -> Call[Any]:
     """The call of a workflow's last node. If that would only collect results that are stored
-    anyway, it just waits, and a reader makes the list (`taskmq.client.final_results`)."""
+    anyway, it just waits, and a reader makes the list (`taskmq.client.results.final_results`)."""
     if (
         call.task.name != COLLECT
         or call.run_if != "succeeded"

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from taskmq.app import App
-from taskmq.model import workflow_plans
-from taskmq.model.workflow_plans import Head
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.documents.workflow_plans import Head
 
 from .run import WorkflowRun
 from .status import WorkflowState, state_of

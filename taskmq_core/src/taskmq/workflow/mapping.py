@@ -8,8 +8,8 @@ from typing import Any
 from taskmq.call import Call, Options
 from taskmq.errors import ConfigError
 from taskmq.execution.builtin_tasks import COLLECT, MAP
-from taskmq.model.value_checks import check_input
-from taskmq.tasks import Task
+from taskmq.jobs.value_checks import check_input
+from taskmq.tasks.task import Task
 
 from .node import Node
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import msgspec
 
 from taskmq.call import Call
-from taskmq.envelope import Dependency, RunIf
 from taskmq.errors import ConfigError
+from taskmq.jobs.envelope import Dependency, RunIf
 
 __all__ = ["Node", "NodeResult", "Slot", "take_nodes"]
 

@@ -8,17 +8,17 @@ from typing import Any
 from taskmq.admin.control import author, note
 from taskmq.admin.workflow_retry import plan_revival
 from taskmq.app import App
+from taskmq.base.durations import Duration
+from taskmq.base.validation import nearest
 from taskmq.client.capability_checks import check_workflow_pauses
-from taskmq.durations import Duration
+from taskmq.client.results.result import Result
 from taskmq.errors import ConfigError, UnknownWorkflow
-from taskmq.model import workflow_plans
-from taskmq.model.ids import origin_of
-from taskmq.model.job_states import all_pages
-from taskmq.model.workflow_plans import Plan, PlannedNode
+from taskmq.jobs.ids import origin_of
 from taskmq.records import JobFilter, JobRecord
-from taskmq.result import Result
 from taskmq.states import JobState
-from taskmq.support.validation import nearest
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.documents.workflow_plans import Plan, PlannedNode
+from taskmq.transport.job_states import all_pages
 
 from .status import UNFINISHED, WorkflowStatus, has_jobs, jobs_of, status_of
 

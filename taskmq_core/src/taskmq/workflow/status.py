@@ -10,12 +10,12 @@ import msgspec
 from msgspec.structs import replace
 
 from taskmq.admin.control import paused_workflows
-from taskmq.model.ids import origin_of
-from taskmq.model.job_states import WITHOUT_VALUES, all_pages, states_of
-from taskmq.model.workflow_plans import Head, Plan, PlannedNode
+from taskmq.jobs.ids import origin_of
 from taskmq.records import JobFilter, JobRecord, PausedWorkflow
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport
+from taskmq.transport.documents.workflow_plans import Head, Plan, PlannedNode
+from taskmq.transport.job_states import WITHOUT_VALUES, all_pages, states_of
 
 __all__ = [
     "Leg",

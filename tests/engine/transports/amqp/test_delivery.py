@@ -13,10 +13,10 @@ import pytest
 from kombu.connection import Connection
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
+from taskmq.base.clock import SystemClock
 from taskmq.errors import SchemaMismatch
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.testing.wrapper import TransportWrapper

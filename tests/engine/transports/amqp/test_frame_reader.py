@@ -10,8 +10,8 @@ import pytest
 from tests import services
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.support import amqp_frames
-from taskmq.support.amqp_frames import FrameReader
+from taskmq.base.drivers import amqp_frames
+from taskmq.base.drivers.amqp_frames import FrameReader
 
 BODY = b"x" * 4000
 LIMIT = 0.3

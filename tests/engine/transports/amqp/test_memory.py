@@ -10,7 +10,7 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
-from taskmq.model.ids import new_id
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 from taskmq.transports.amqp.transport import AmqpTransport

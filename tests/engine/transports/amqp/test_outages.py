@@ -16,9 +16,9 @@ from kombu.connection import Connection
 from tests import services
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.envelope import Envelope, Sealed, seal
 from taskmq.errors import TransportUnavailable
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.states import JobState
 from taskmq.transport import Ack, Delivery, Reservation, Settled, Transport

@@ -12,9 +12,9 @@ import pytest
 from kombu.connection import Connection
 from tests.waiting import PATIENCE
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import Clock, SystemClock
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.testing import FakeClock

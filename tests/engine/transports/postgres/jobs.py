@@ -1,7 +1,7 @@
 """Jobs and reservations that several tests share."""
 
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Ack, Reservation
 
 

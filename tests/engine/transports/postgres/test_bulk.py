@@ -5,8 +5,8 @@ from contextlib import closing
 import pytest
 
 from taskmq.admin.control import revoke_where
-from taskmq.envelope import Dependency
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.records import Failure, JobFilter
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter

@@ -11,12 +11,12 @@ from functools import partial
 import psycopg
 import pytest
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.errors import QueueFull
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Capacity, Fair, Limit
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Capacity, Fair, Limit
 from taskmq.records import Failure, JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Delivery, Release, Reservation, RetryLater, Settlement

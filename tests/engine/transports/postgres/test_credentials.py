@@ -14,7 +14,7 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
 from taskmq.errors import ConfigError, TransportUnavailable
-from taskmq.support import credentials
+from taskmq.transports import _credentials as credentials
 from taskmq.transports.postgres.options import parse
 from taskmq.transports.postgres.schema import migrate_schema
 

@@ -7,7 +7,7 @@ import pytest
 from tests.services import PgBouncer, Postgres
 
 from taskmq import App, Config, JobState
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.errors import TransportBusy
 from taskmq.transports.postgres import from_url
 

@@ -12,9 +12,9 @@ from tests.servers import fresh_name
 from tests.services import PgBouncer, Postgres
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.testing.conformance import Case, cases, run_case
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.postgres import PostgresTransport, from_url

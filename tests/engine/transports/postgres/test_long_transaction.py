@@ -7,9 +7,9 @@ from contextlib import closing
 import psycopg
 import pytest
 
-from taskmq.envelope import Envelope, seal
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.envelope import Envelope, seal
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, Release, Reservation

@@ -9,9 +9,9 @@ import pytest
 from tests import services
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.envelope import Dependency
 from taskmq.errors import IdempotencyConflict, QueueFull, UnknownDependency
-from taskmq.model.limits import Capacity, Limit, Unique
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.limits import Capacity, Limit, Unique
 from taskmq.testing import FakeClock
 from taskmq.transports._sql_constants import CONSTANTS
 from taskmq.transports.postgres import from_url

@@ -12,10 +12,10 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, load
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportUnavailable
-from taskmq.model.documents import job_kind
-from taskmq.model.limits import Capacity, Fair, Limit, Unique
+from taskmq.jobs.documents import job_kind
+from taskmq.jobs.envelope import Dependency, load
+from taskmq.jobs.limits import Capacity, Fair, Limit, Unique
 from taskmq.records import Failure, JobFilter
 from taskmq.states import TERMINAL
 from taskmq.testing import FakeClock

@@ -7,8 +7,8 @@ import psycopg
 import pytest
 from msgspec.structs import replace
 
-from taskmq.envelope import load
-from taskmq.model.limits import Capacity, Unique
+from taskmq.jobs.envelope import load
+from taskmq.jobs.limits import Capacity, Unique
 from taskmq.plugins import open_transport
 from taskmq.testing.conformance.subject import Subject
 

@@ -11,13 +11,13 @@ from tests.servers import fresh_name
 from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from taskmq import App, Config, JobState, current_task
-from taskmq.clock import SystemClock
-from taskmq.context import TaskContext, active_context
-from taskmq.envelope import load
+from taskmq.base.clock import SystemClock
+from taskmq.base.deadlines import left
 from taskmq.errors import JobCancelled, ResultTimeout, TransportBusy
+from taskmq.jobs import active_job
+from taskmq.jobs.envelope import load
 from taskmq.pools.processes.forkserver_client import choose_method
-from taskmq.support import active_job
-from taskmq.support.deadlines import left
+from taskmq.tasks.context import TaskContext, active_context
 from taskmq.transports.postgres import from_url, listener, pool
 from taskmq.worker import Worker
 from taskmq.workflow import group

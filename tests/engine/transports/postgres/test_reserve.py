@@ -10,10 +10,10 @@ import psycopg
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
-from taskmq.model.limits import Limit
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
+from taskmq.jobs.limits import Limit
 from taskmq.testing import FakeClock
 from taskmq.transport import Reservation
 from taskmq.transports.postgres import PostgresTransport, from_url

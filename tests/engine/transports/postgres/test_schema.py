@@ -9,10 +9,10 @@ import threading
 import psycopg
 import pytest
 
+from taskmq.base.clock import SystemClock
 from taskmq.cli.main import main
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, seal
 from taskmq.errors import SchemaMismatch, TransportUnavailable
+from taskmq.jobs.envelope import Envelope, seal
 from taskmq.transports.postgres import from_url
 from taskmq.transports.postgres.schema import FUNCTION_FILES, MIGRATIONS, VERSION, read_script
 

@@ -13,10 +13,10 @@ import time
 import psutil
 import psycopg
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Ack, Reservation, Settlement
 from taskmq.transports.postgres import PostgresTransport, from_url
 

@@ -13,9 +13,9 @@ from tests.waiting import PATIENCE
 
 from taskmq import App, Config, JobState, QueueConfig
 from taskmq.client.task_declarations import declarations_of
-from taskmq.envelope import load
 from taskmq.errors import RemoteError
-from taskmq.model.ids import timestamp_of
+from taskmq.jobs.envelope import load
+from taskmq.jobs.ids import timestamp_of
 from taskmq.testing import worker_for
 from taskmq.web import new_jobs
 

@@ -11,7 +11,7 @@ from contextlib import closing
 import psycopg
 import pytest
 
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.testing.conformance.subject import FAILURE, LEASE, Subject, text

@@ -8,7 +8,7 @@ import psycopg
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.transport import Ack, WorkerQueues
 from taskmq.transports.postgres import from_url, standby
 

@@ -8,8 +8,8 @@ from tests import services
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
-from taskmq.clock import SystemClock
-from taskmq.model.limits import Capacity
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.limits import Capacity
 from taskmq.transports.postgres import from_url, standby
 
 from .jobs import drain, ids_of, job

@@ -14,9 +14,9 @@ import psycopg
 import pytest
 from tests.engine.transports.postgres.test_concurrency import FAILURE, job, together
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Sealed
+from taskmq.jobs.envelope import Dependency, Sealed
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Reservation, Settlement

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests import services
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Reservation
 from taskmq.transports.redis import RedisTransport, from_url
 

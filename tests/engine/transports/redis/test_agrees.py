@@ -10,12 +10,12 @@ from hypothesis.stateful import rule, run_state_machine_as_test
 from tests import services
 from tests.property.test_transports_agree import DELAYS, INDEXES, ONE, QUEUES, Agreement
 
-from taskmq.model.ids import new_id
-from taskmq.model.revival import revive, unmet
+from taskmq.jobs.ids import new_id
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.testing.conformance.subject import text
 from taskmq.transport import Ack, Delegate, Reservation, Settlement
+from taskmq.transport.revival import revive, unmet
 
 STATES = [state for state in JobState if state is not JobState.UNKNOWN]
 NODES = st.fixed_dictionaries(

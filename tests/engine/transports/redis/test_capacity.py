@@ -9,13 +9,13 @@ from tests import services
 from tests.engine.transports.redis.redis_tools import job, open_store, wanted
 
 from taskmq import App, Config, current_task
-from taskmq.envelope import Dependency
 from taskmq.errors import ConfigError, TransportError
+from taskmq.jobs.envelope import Dependency
 from taskmq.states import JobState
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack
-from taskmq.transports.redis.inbound import InboundStore
-from taskmq.transports.redis.lists import Lists
+from taskmq.transports.redis.lists.inbound import InboundStore
+from taskmq.transports.redis.lists.keys import Lists
 from taskmq.transports.redis.options import parse
 from taskmq.worker import Worker
 

@@ -12,10 +12,10 @@ from tests.engine.transports.redis.redis_tools import job, open_store
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
+from taskmq.base.deadlines import within
 from taskmq.errors import ConfigError, TransportUnavailable
-from taskmq.support.credentials import credentials_for
-from taskmq.support.deadlines import within
 from taskmq.testing import worker_for
+from taskmq.transports._credentials import credentials_for
 
 pytestmark = pytest.mark.integration
 ADMIN = "admin"

@@ -16,8 +16,8 @@ from taskmq.transport import Ack
 from taskmq.transports.redis import demotion, listener, parse
 from taskmq.transports.redis.connections import SUPPORTS_RESP3
 from taskmq.transports.redis.errors import NotPrimaryError
-from taskmq.transports.redis.list_watcher import ListWatcher
-from taskmq.transports.redis.lists import Watch
+from taskmq.transports.redis.lists.keys import Watch
+from taskmq.transports.redis.lists.watcher import ListWatcher
 from taskmq.transports.redis.server import Server
 from taskmq.worker import Worker
 

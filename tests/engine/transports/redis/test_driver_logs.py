@@ -9,8 +9,8 @@ from tests.waiting import PATIENCE
 
 from taskmq.transports.redis import parse
 from taskmq.transports.redis.connections import SUPPORTS_RESP3
-from taskmq.transports.redis.list_watcher import ListWatcher
-from taskmq.transports.redis.lists import Watch
+from taskmq.transports.redis.lists.keys import Watch
+from taskmq.transports.redis.lists.watcher import ListWatcher
 from taskmq.transports.redis.server import Server
 
 pytestmark = pytest.mark.integration

@@ -15,9 +15,9 @@ import pytest
 from tests import services
 
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Sealed
 from taskmq.errors import IdempotencyConflict, QueueFull, UnknownDependency
-from taskmq.model.limits import Capacity, Limit
+from taskmq.jobs.envelope import Dependency, Sealed
+from taskmq.jobs.limits import Capacity, Limit
 from taskmq.records import Failure, JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, LeaseStatus, Nack, Settled

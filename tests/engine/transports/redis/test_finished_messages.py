@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from taskmq.testing.clock import FakeClock
 from taskmq.transport import Ack, checkpoints_of
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq.transports.redis.options import parse
 
 from .redis_tools import wanted

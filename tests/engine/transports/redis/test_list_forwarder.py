@@ -10,9 +10,10 @@ from tests.services.sentinel import SERVICE_NAME, Sentinel
 from tests.switched_redis import SwitchedRedis, calls
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq.transports.redis import list_forwarder, parse, sentinels
-from taskmq.transports.redis.list_watcher import ListWatcher
-from taskmq.transports.redis.lists import Watch
+from taskmq.transports.redis import parse, sentinels
+from taskmq.transports.redis.lists import forwarder as list_forwarder
+from taskmq.transports.redis.lists.keys import Watch
+from taskmq.transports.redis.lists.watcher import ListWatcher
 from taskmq.transports.redis.server import Server
 
 pytestmark = pytest.mark.integration

@@ -16,8 +16,8 @@ from tests.engine.transports.redis.redis_tools import commands, job, open_store,
 from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from taskmq.errors import TransportUnavailable
-from taskmq.model.documents import DocumentChange
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Ack, Release
 from taskmq.transports.redis import RedisTransport
 from taskmq.transports.redis import listener as listening

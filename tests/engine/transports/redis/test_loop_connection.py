@@ -12,8 +12,8 @@ from tests.hosted_redis import HostedRedis
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config
+from taskmq.base.threads.store_threads import STORE_THREADS
 from taskmq.errors import TransportUnavailable
-from taskmq.support.store_threads import STORE_THREADS
 from taskmq.transports.redis import loop_connection
 
 pytestmark = pytest.mark.integration

@@ -9,11 +9,11 @@ from tests.engine.transports.redis.redis_tools import job, open_store, wanted
 from tests.waiting import wait_for
 
 from taskmq import App, Config
+from taskmq.base.deadlines import within
 from taskmq.errors import TransportTimeout, TransportUnavailable
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
 from taskmq.records import JobFilter
 from taskmq.streams import Streams
-from taskmq.support.deadlines import within
 from taskmq.transport import Ack
 from taskmq.transports.redis import links
 from taskmq.transports.redis.watch.transaction import Transaction

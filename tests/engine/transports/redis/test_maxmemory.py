@@ -12,8 +12,8 @@ from tests.engine.transports.redis.redis_tools import job, wanted
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.cli.main import main
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency
 from taskmq.errors import StoreFull
+from taskmq.jobs.envelope import Dependency
 from taskmq.records import Failure, JobFilter
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter

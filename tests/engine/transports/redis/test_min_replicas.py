@@ -12,9 +12,9 @@ from tests.switched_redis import SwitchedRedis, calls, follow
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
+from taskmq.base.deadlines import within
 from taskmq.errors import ConfigError, IdempotencyConflict, TransportError, TransportUnavailable
 from taskmq.streams import Streams
-from taskmq.support.deadlines import within
 from taskmq.transport import Ack
 from taskmq.transports.redis import parse
 

@@ -13,11 +13,11 @@ from tests.switched_redis import SwitchedRedis, calls, follow
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
+from taskmq.base.deadlines import within
+from taskmq.base.warn_once import warned
 from taskmq.errors import TransportUnavailable
-from taskmq.model.documents import SCHEDULE_KIND, DocumentChange
+from taskmq.jobs.documents import SCHEDULE_KIND, DocumentChange
 from taskmq.streams import Streams
-from taskmq.support.deadlines import within
-from taskmq.support.warn_once import warned
 from taskmq.transports.redis import loop_io, replicas, replication, sentinels
 
 pytestmark = pytest.mark.integration

@@ -14,7 +14,7 @@ from tests import services
 from tests.waiting import PATIENCE
 
 from taskmq.codec import Payload
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import Failure
 from taskmq.testing.clock import FakeClock
 from taskmq.transport import Ack, Delivery, Exchange, Nack, RetryLater, Settled, Settlement

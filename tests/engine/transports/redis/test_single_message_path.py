@@ -20,9 +20,10 @@ from taskmq.codec import Payload
 from taskmq.errors import TransportUnavailable
 from taskmq.testing.clock import FakeClock
 from taskmq.transport import Ack, Defer, Delivery, Exchange, Nack, Release, Settled
-from taskmq.transports.redis import exchange, inbound
-from taskmq.transports.redis.inbound import InboundStore
-from taskmq.transports.redis.lists import Lists
+from taskmq.transports.redis import exchange
+from taskmq.transports.redis.lists import inbound
+from taskmq.transports.redis.lists.inbound import InboundStore
+from taskmq.transports.redis.lists.keys import Lists
 from taskmq.transports.redis.options import parse
 
 from .redis_tools import job, wanted

@@ -8,12 +8,12 @@ import pytest
 import redis
 from tests.engine.transports.redis import redis_tools
 
+from taskmq.base import deadlines
 from taskmq.codec import Payload
-from taskmq.envelope import VERSION, Dependency, Envelope, seal
 from taskmq.errors import IdempotencyConflict, TransportUnavailable, UnknownDependency
-from taskmq.model.limits import Unique
+from taskmq.jobs.envelope import VERSION, Dependency, Envelope, seal
+from taskmq.jobs.limits import Unique
 from taskmq.records import JobFilter
-from taskmq.support import deadlines
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.redis import from_url, slices

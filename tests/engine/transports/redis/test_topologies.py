@@ -12,8 +12,8 @@ from tests import services
 from tests.engine.transports.redis.redis_tools import job, open_store, wanted
 from tests.waiting import PATIENCE, wait_for
 
+from taskmq.base.deadlines import within
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.support.deadlines import within
 from taskmq.transport import Ack, Settled
 from taskmq.transports.redis import RedisTransport
 

@@ -12,6 +12,7 @@ from tests import services
 from tests.engine.transports.redis.redis_tools import job, open_store, wanted
 from tests.waiting import wait_for
 
+from taskmq.base.deadlines import within
 from taskmq.errors import (
     SchemaMismatch,
     StoreCorrupt,
@@ -19,7 +20,6 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
-from taskmq.support.deadlines import within
 from taskmq.transport import Ack
 from taskmq.transports.redis import RedisTransport
 

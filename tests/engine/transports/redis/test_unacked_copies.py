@@ -10,7 +10,7 @@ from tests import services
 from taskmq.testing.clock import FakeClock
 from taskmq.transport import Defer
 from taskmq.transports.redis import scripts, server
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq.transports.redis.options import parse
 
 from .redis_tools import wanted

@@ -22,7 +22,7 @@ from tests.waiting import PATIENCE, wait_for
 from taskmq import App, Config, QueueConfig
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import Reservation
-from taskmq.transports.redis import subscription
+from taskmq.transports.redis.lists import subscription
 from taskmq.worker import Worker
 from taskmq.worker.flow.prefetch import Prefetch
 

@@ -17,13 +17,13 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency
 from taskmq.errors import ConfigError, SchemaMismatch, TransportError, TransportUnavailable
-from taskmq.model.limits import Limit
-from taskmq.model.scans import JobScan
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.limits import Limit
 from taskmq.records import Failure, JobFilter
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, Settled
+from taskmq.transport.scans import JobScan
 from taskmq.transports.redis import allows_scripting, from_url, parse
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.watch import transaction, working_set

@@ -6,7 +6,7 @@ from msgspec import json
 from tests.engine.transports.redis.redis_tools import job, wanted
 
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency
+from taskmq.jobs.envelope import Dependency
 from taskmq.records import Failure, JobFilter, WorkerRecord
 from taskmq.states import JobState
 from taskmq.testing import FakeClock

@@ -6,10 +6,10 @@ Each says what it did on its standard output, one line at a time.
 import random
 import sys
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url
 

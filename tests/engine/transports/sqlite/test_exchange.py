@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.records import Failure, JobFilter
 from taskmq.states import JobState
 from taskmq.testing import FakeClock

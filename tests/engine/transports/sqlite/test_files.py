@@ -12,8 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
+from taskmq.base.clock import SystemClock
 from taskmq.errors import (
     ConfigError,
     SchemaMismatch,
@@ -22,7 +21,8 @@ from taskmq.errors import (
     TaskmqError,
     TransportUnavailable,
 )
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.records import JobFilter
 from taskmq.testing import FakeClock
 from taskmq.transports.sqlite import SqliteTransport, from_url, schema
@@ -84,7 +84,7 @@ def test_another_users_file_is_refused_in_one_line(
 ) -> None:
     script = (
         "import os, sys\n"
-        "from taskmq.clock import SystemClock\n"
+        "from taskmq.base.clock import SystemClock\n"
         "from taskmq.errors import TransportUnavailable\n"
         "from taskmq.transports.sqlite import from_url\n"
         "os.setgid(65534); os.setuid(65534)\n"

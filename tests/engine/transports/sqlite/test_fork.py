@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from tests.waiting import PATIENCE
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
+from taskmq.base.clock import SystemClock
 from taskmq.errors import TransportUnavailable
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Reservation
 from taskmq.transports.sqlite import SqliteTransport, database, from_url
 

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 from tests.waiting import PATIENCE
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url
 from taskmq.transports.sqlite.listener import Hub, SqliteListener

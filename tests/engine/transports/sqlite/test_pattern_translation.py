@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from taskmq.envelope import Envelope, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transports.sqlite.patterns import split
 
 pytestmark = pytest.mark.unit

@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, load, seal
 from taskmq.errors import MalformedEnvelope
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Envelope, Sealed, load, seal
+from taskmq.jobs.ids import new_id
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, Delivery, Reservation, RetryLater

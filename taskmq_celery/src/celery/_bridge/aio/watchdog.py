@@ -10,8 +10,8 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.frontend.aio import call_soon
-from taskmq.support.supervision import SupervisedThread
 
 __all__ = ["warning_of_blocks"]
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from kombu.exceptions import LimitExceeded
 from kombu.utils.imports import symbol_by_name
 
-from _taskmq_first_use import cached_property
+from taskmq.base.first_use import cached_property
 from taskmq_celery.wire.pool_timeout import pool_timeout_error
 
 from .kombu_without_lua import tolerate_denied_scripts
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from celery.app.amqp import AMQP
     from celery.app.utils import Settings
-    from taskmq.support.group_commit import GroupCommit
+    from taskmq.base.threads.group_commit import GroupCommit
 
 __all__ = ("Connected",)
 
@@ -158,7 +158,7 @@ class Connected:
             )
         except AttributeError:  # how kombu's Redis transport fails without its driver
             if str(url).startswith(REDIS_TRANSPORTS):
-                from taskmq.support.imports import import_optional  # it loads the engine
+                from taskmq.base.imports import import_optional  # it loads the engine
 
                 import_optional("redis", "redis")
             raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
-from _taskmq_first_use import cached_property
+from taskmq.base.first_use import cached_property
 from taskmq.frontend import FrontEndApp
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import Any
 from redis import ConnectionPool, ResponseError
 from redis.sentinel import SentinelConnectionPool
 
-from _taskmq_first_use import once
+from taskmq.base.first_use import once
 from taskmq.transports.redis import demotion
 from taskmq.transports.redis.connections import checkout
 from taskmq.transports.redis.demotion import FollowsPrimary, follow_primary

@@ -19,7 +19,7 @@ from typing import Any
 from kombu.exceptions import ChannelError
 from kombu.utils.json import dumps
 
-from _taskmq_first_use import once
+from taskmq.base.first_use import once
 from taskmq_celery.kombu_private import can_hide_unfinished_files
 from taskmq_celery.wire.broker.drivers.filesystem import WRITE_TIMEOUT
 

@@ -14,7 +14,7 @@ from typing import Any
 import redis
 from kombu.exceptions import VersionMismatch
 
-from _taskmq_first_use import once
+from taskmq.base.first_use import once
 from taskmq_celery.kombu_private import can_choose_redis_client
 
 __all__ = ("accept_older_redis",)

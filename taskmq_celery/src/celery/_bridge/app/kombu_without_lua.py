@@ -12,7 +12,7 @@ from functools import wraps
 from importlib import import_module
 from typing import Any
 
-from _taskmq_first_use import once
+from taskmq.base.first_use import once
 
 __all__ = ("tolerate_denied_scripts",)
 

@@ -16,9 +16,9 @@ from taskmq.errors import TransportUnavailable
 if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq.frontend.schedules import ExternalSchedules
-    from taskmq.model.job_sending import NewJob
-    from taskmq.model.remote_control import RemoteControl
     from taskmq.records import JobRecord
+    from taskmq.transport.job_sending import NewJob
+    from taskmq.transport.remote_control import RemoteControl
 
 __all__ = ["CeleryOperatorPorts"]
 

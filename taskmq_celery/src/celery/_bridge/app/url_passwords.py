@@ -28,6 +28,6 @@ def with_escaped_passwords(urls: Any) -> Any:
 def _escaped(url: str) -> str:
     if not BREAKS_PARSING.search(url):
         return url
-    from taskmq.support.urls import with_escaped_password  # it loads the engine
+    from taskmq.base.urls import with_escaped_password  # it loads the engine
 
     return with_escaped_password(url)

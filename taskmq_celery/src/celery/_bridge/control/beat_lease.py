@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from celery._bridge.app.configured import properly_configured
 from celery._bridge.engine import engine_for
 from taskmq import ConfigError, Transport
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.errors import TransportError
 from taskmq.frontend.schedules import leader
 from taskmq_celery.configuration.switches import is_on

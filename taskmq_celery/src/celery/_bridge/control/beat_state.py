@@ -16,8 +16,8 @@ import msgspec
 from celery._bridge.app.configured import properly_configured
 from celery._bridge.engine import engine_for, translated
 from taskmq.errors import SchemaMismatch
-from taskmq.model.documents import DocumentChange
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Documents
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.wire.broker.beat_log import BeatLog

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import SETTING, named_release, release_of, reported_version
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.hooks import task_hooks
 from celery._bridge.publishing.route import Form, Route, route_of
 from celery._bridge.publishing.served_queues import missing_worker
 from celery.canvas.allow_list import reason_of_task
 from celery.canvas.route import route_of_canvas
-from taskmq.support.urls import without_passwords
+from taskmq.base.celery.releases import SETTING, named_release, release_of, reported_version
+from taskmq.base.urls import without_passwords
 from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.configuration.requirements import unmet_requirements

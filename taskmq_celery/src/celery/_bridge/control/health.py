@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+from taskmq.base.stall_detection import MAX_STORE_CALL, STORE_TIMEOUT, STUCK_AFTER
 from taskmq.frontend.workers import Health
-from taskmq.support.stall_detection import MAX_STORE_CALL, STORE_TIMEOUT, STUCK_AFTER
 
 __all__ = ["MAX_STORE_CALL", "STARTING", "STORE_TIMEOUT", "STUCK_AFTER", "Health", "serving"]
 

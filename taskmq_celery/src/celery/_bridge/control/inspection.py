@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from celery._bridge.engine import translated
 from celery._bridge.steps.suspension import is_broker_message
 from taskmq import JobState
-from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.frontend.admin import is_indefinite
 from taskmq.frontend.workers import Health, Worker
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, prefetched
 from taskmq_celery.execution.own_tasks import OWN_TASKS

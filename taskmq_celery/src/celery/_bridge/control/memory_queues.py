@@ -17,12 +17,12 @@ from weakref import WeakValueDictionary
 
 from kombu.transport.memory import Channel
 
-from _taskmq_first_use import once
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.stored_messages import store_message
 from celery.utils.saferepr import saferepr
 from taskmq import JobState, Transport
-from taskmq.envelope import load
+from taskmq.base.first_use import once
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.own_tasks import OWN_TASKS

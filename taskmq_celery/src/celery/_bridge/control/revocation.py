@@ -19,12 +19,12 @@ from celery._bridge.results.custom_states import SIGNALS
 from celery._bridge.results.records import records_of
 from celery._bridge.steps.signals import continuing_jobs
 from taskmq import JobState
-from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
 from taskmq.frontend.admin import release_revoked
-from taskmq.model import step_records
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import known_capabilities
+from taskmq.transport.documents import step_records
 from taskmq_celery.message import stamp_values, stamps_of
 from taskmq_celery.wire.job_pages import MAX_REVOKED, UNFINISHED, pages
 from taskmq_celery.wire.mode import broker_of

@@ -15,10 +15,10 @@ from kombu.exceptions import EncodeError
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.message_publishing import as_operational_error
 from taskmq import ConfigError, JobState, TaskmqError, Transport
-from taskmq.envelope import load
 from taskmq.errors import MessageError
-from taskmq.model import step_records
+from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter, JobRecord
+from taskmq.transport.documents import step_records
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob

@@ -21,8 +21,8 @@ from celery._bridge.engine import engine_for
 from celery._bridge.publishing.stored_messages import store_message
 from celery._bridge.results.custom_states import change, remove
 from taskmq.errors import TransportError
-from taskmq.model.documents import Document
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import Document
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Listener
 from taskmq_celery import kombu_private
 from taskmq_celery.configuration.broker_urls import CONNECTED_APPS

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from celery._bridge.engine import engine_for
 from taskmq import JobState
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, load
+from taskmq.jobs.envelope import Envelope, load
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.own_tasks import OWN_TASKS

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.uuid import uuid
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import canvas, states
 from celery._bridge.execution.context import Context, is_from_message
 from celery._bridge.execution.coroutines import (
@@ -29,8 +28,9 @@ from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
 from taskmq import TaskContext
-from taskmq.model.job_states import states_of
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.states import JobState
+from taskmq.transport.job_states import states_of
 from taskmq_celery.execution.request_state import (
     ADDITIONS,
     FOLLOWS,

@@ -10,10 +10,10 @@ from celery._bridge.results import custom_states
 from celery.exceptions import Reject
 from taskmq import App
 from taskmq.codec import Payload
-from taskmq.envelope import load
 from taskmq.errors import EncodeError
 from taskmq.frontend.workers import Worker
-from taskmq.model.failures import describe
+from taskmq.jobs.envelope import load
+from taskmq.jobs.failures import describe
 from taskmq.transport import Ack, DeadLetter, Nack, Release, Settlement
 from taskmq_celery.execution.received_job import ReceivedJob
 

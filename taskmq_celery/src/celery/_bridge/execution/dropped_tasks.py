@@ -24,8 +24,8 @@ from celery._bridge.results.meta import (
 )
 from celery._bridge.results.records import records_of
 from taskmq import JobState
+from taskmq.base.slices import pages_of
 from taskmq.records import JobRecord
-from taskmq.support.slices import pages_of
 from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of

@@ -11,13 +11,13 @@ import signal
 from typing import TYPE_CHECKING, Any
 
 import taskmq
-from _taskmq_first_use import SetupLock
-from _taskmq_signatures import signature_of
 from celery._bridge.execution.coroutines import Steps, is_async_task, leave_loop, run_steps
 from celery._bridge.steps.suspension import has_steps
 from taskmq import JobState, current_task, errors
+from taskmq.base.first_use import SetupLock
+from taskmq.base.introspection.signatures import signature_of
 from taskmq.frontend.tasks import bind
-from taskmq.model.deliveries import ReleaseInPlace
+from taskmq.jobs.deliveries import ReleaseInPlace
 from taskmq_celery.configuration.task_options import has_options, policy_options
 from taskmq_celery.engine_base import EngineBase
 from taskmq_celery.execution.rate_limits import rate_of_task

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from celery._bridge.publishing.destinations import destination
 from celery._bridge.steps.suspension import has_steps
 from taskmq import Dependency, TaskContext
-from taskmq.envelope import Envelope, Sealed, embed, load
 from taskmq.errors import EncodeError
 from taskmq.frontend.running import with_stored_expiry
 from taskmq.frontend.tasks import with_current_limits
+from taskmq.jobs.envelope import Envelope, Sealed, embed, load
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_state import SUCCESSORS
 from taskmq_celery.graph.segments import Segment

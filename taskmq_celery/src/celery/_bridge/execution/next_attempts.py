@@ -20,7 +20,7 @@ from celery._bridge.publishing.stored_messages import next_attempt
 from celery._bridge.steps.suspension import has_steps, is_broker_message, without_ended_expiry
 from celery.exceptions import ImproperlyConfigured, QueueNotFound
 from taskmq import TaskContext
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import message_parts
 from taskmq_celery.message import BODY, MESSAGE, STORED, task_id_of

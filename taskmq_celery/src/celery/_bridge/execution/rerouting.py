@@ -15,7 +15,7 @@ from celery._bridge.publishing.destinations import destination
 from celery._bridge.publishing.served_queues import needs_message
 from celery.exceptions import Reject
 from taskmq import JobState, TaskContext
-from taskmq.envelope import Envelope, load, seal
+from taskmq.jobs.envelope import Envelope, load, seal
 from taskmq.transport import reroute
 from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.request_state import JOB

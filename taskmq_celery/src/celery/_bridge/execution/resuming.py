@@ -26,10 +26,10 @@ from celery.exceptions import ChordError
 from taskmq import TaskContext
 from taskmq.call import Call, Options, Replacement
 from taskmq.errors import ReleaseJob, TransportError
-from taskmq.model import step_records
-from taskmq.model.job_states import states_of
 from taskmq.states import TERMINAL
 from taskmq.transport import checkpoints_of
+from taskmq.transport.documents import step_records
+from taskmq.transport.job_states import states_of
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, JOB, SUCCESSORS

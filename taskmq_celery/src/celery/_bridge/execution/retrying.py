@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from copy import deepcopy
 from typing import TYPE_CHECKING, Any
 
-import _taskmq_signatures
+from taskmq.base.introspection import signatures
 from taskmq_celery.execution.request_state import ADDITIONS
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ def _arguments(task: Any, request: Any, args: Any, kwargs: Any) -> tuple[Any, An
     if (args is None) == (kwargs is None):
         return (request.args, request.kwargs) if args is None else (args, kwargs)
     try:
-        parameters = list(_taskmq_signatures.signature_of(task.run).parameters.values())
+        parameters = list(signatures.signature_of(task.run).parameters.values())
     except (TypeError, ValueError):  # the function's signature is unknown
         parameters = []
     positional = [parameter for parameter in parameters if parameter.kind in POSITIONAL]

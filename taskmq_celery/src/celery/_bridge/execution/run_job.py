@@ -44,8 +44,8 @@ from taskmq import TaskContext, errors
 from taskmq.call import Call, Extension, Options, Replacement
 from taskmq.errors import RejectJob, RetryJob
 from taskmq.frontend.running import Killed
-from taskmq.model.failures import type_of
-from taskmq.model.ids import new_id
+from taskmq.jobs.failures import type_of
+from taskmq.jobs.ids import new_id
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import request_dict
 from taskmq_celery.execution.request_state import (

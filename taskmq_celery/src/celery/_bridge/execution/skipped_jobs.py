@@ -8,9 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq import JobState, Transport
-from taskmq.envelope import try_load
-from taskmq.model.job_states import WITHOUT_VALUES, all_pages, states_of
+from taskmq.jobs.envelope import try_load
 from taskmq.records import JobRecord
+from taskmq.transport.job_states import WITHOUT_VALUES, all_pages, states_of
 from taskmq_celery.message import FOLLOWERS, LINKS
 
 __all__ = ["skipped_by"]

@@ -19,7 +19,7 @@ from kombu.exceptions import OperationalError
 from celery._bridge.results import custom_states
 from taskmq import JobState, TaskContext
 from taskmq.codec import Payload
-from taskmq.envelope import load
+from taskmq.jobs.envelope import load
 from taskmq_celery.execution.request_state import SUCCESSORS
 from taskmq_celery.graph.segments import Segment
 from taskmq_celery.graph.signatures import Inherited

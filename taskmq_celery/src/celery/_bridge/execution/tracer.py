@@ -22,13 +22,13 @@ from collections.abc import Callable, Iterator, Mapping
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Protocol
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import signals
 from celery._bridge.steps.suspension import SUSPENDED, JobSuspended, check_steps
 from celery._state import _task_stack
 from celery.exceptions import BackendGetMetaError, Ignore, InvalidTaskError, Reject, Retry
 from celery.states import FAILURE, IGNORED, REJECTED, RETRY, STARTED, SUCCESS
-from taskmq.clock import real_monotonic
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.clock import real_monotonic
 from taskmq_celery.execution.request_state import (
     CHECK_RESULT,
     HOOK_FAILED,

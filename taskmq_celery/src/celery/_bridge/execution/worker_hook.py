@@ -20,10 +20,10 @@ from celery.worker import state, strategy
 from celery.worker.eventloop import PATIENCE, call_on
 from celery.worker.task_reporting import announce_dropped, receive_report, report_soft_limit
 from taskmq import App
-from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.frontend.workers import Worker
 from taskmq.hooks import MOST_HELD
+from taskmq.jobs.envelope import load
 from taskmq.records import Dropped
 from taskmq.transport import Ack, DeadLetter, Delivery, Nack, Release, Settlement
 from taskmq_celery.execution.own_tasks import OWN_TASKS

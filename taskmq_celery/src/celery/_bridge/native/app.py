@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from kombu.exceptions import OperationalError
 from msgspec.structs import replace
 
-from _taskmq_releases import Conf
 from celery._bridge.app import native_schedules
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.merged_calls import call_to_repeat
 from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
+from taskmq.base.celery.releases import Conf
 from taskmq.errors import TransportUnavailable
 from taskmq.events import EventSink
 from taskmq.frontend.tasks import AfterCommit, FrontEnd, Runtime, is_defined_again

@@ -6,8 +6,8 @@ import inspect
 from types import MethodType
 from typing import Any
 
-from _taskmq_signatures import annotations_of, signature_of
 from taskmq import Task
+from taskmq.base.introspection.signatures import annotations_of, signature_of
 
 from .run import NativeRun
 

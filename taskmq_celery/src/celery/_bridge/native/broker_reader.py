@@ -6,8 +6,8 @@ import logging
 from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
+from taskmq.base.threads.supervision import report_failure
 from taskmq.hooks import WorkerHook
-from taskmq.support.supervision import report_failure
 from taskmq_celery.wire.reconnecting import connect_unless
 
 if TYPE_CHECKING:

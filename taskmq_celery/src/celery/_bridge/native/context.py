@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from taskmq import App, Envelope, TaskContext
-from taskmq.envelope import VERSION
 from taskmq.errors import StepError
 from taskmq.frontend.tasks import active_context
+from taskmq.jobs.envelope import VERSION
 from taskmq.transport import Delivery
 
 if TYPE_CHECKING:

@@ -9,16 +9,16 @@ from typing import Any
 
 from kombu.exceptions import OperationalError
 
-from _taskmq_releases.settings import SETTINGS
 from celery import Celery, states
 from celery.app.task import Task as CeleryTask
 from celery.backends.base import DisabledBackend
 from taskmq import App, Call, ConfigError
+from taskmq.base.celery.settings import SETTINGS
 from taskmq.compat import ConvertedApp, celery_schedules
 from taskmq.compat.broker import store_url
 from taskmq.compat.celery_messages import CeleryMessages, StoredOutcome
-from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportUnavailable
+from taskmq.jobs.envelope import load
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.wire.mode import broker_of

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from taskmq import ConfigError
 from taskmq.call import Call, Options
-from taskmq.model.policy import TaskPolicy
-from taskmq.model.task_options import TASK_OPTIONS
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.jobs.task_options import TASK_OPTIONS
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:

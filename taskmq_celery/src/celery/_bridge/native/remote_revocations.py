@@ -8,8 +8,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.hooks import WorkerHook
-from taskmq.support.supervision import SupervisedThread
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:

@@ -7,14 +7,14 @@ from typing import Any
 from celery import exceptions
 from celery._bridge.results.pickled_values import stores_pickles
 from taskmq import App, JobState, Result, Task
-from taskmq.durations import Duration
+from taskmq.base.durations import Duration
+from taskmq.base.units import to_seconds
 from taskmq.errors import DecodeError
 from taskmq.frontend.tasks import timed_out, unreachable
-from taskmq.model.failures import describe
-from taskmq.model.progress import Progress
+from taskmq.jobs.failures import describe
 from taskmq.records import JobRecord
-from taskmq.support.to_thread import in_thread
-from taskmq.support.units import to_seconds
+from taskmq.transport.documents.progress import Progress
+from taskmq.transport.to_thread import in_thread
 
 from .values import decode_result
 

@@ -17,8 +17,8 @@ from taskmq.call import Extension, Replacement
 from taskmq.errors import RejectJob, RetryJob
 from taskmq.frontend.running import call_hook, call_in_thread, resolve_ending, signal_in
 from taskmq.frontend.tasks import active_context
-from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
-from taskmq.retry import DEFAULT_RETRY
+from taskmq.jobs.retry import DEFAULT_RETRY
+from taskmq.jobs.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq_celery.execution.request_state import ADDITIONS, JOB, NATIVE_HOOKS
 
 from .context import CeleryContext

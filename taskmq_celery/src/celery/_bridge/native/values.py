@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from taskmq import Task
-from taskmq.envelope import Dependency
-from taskmq.model.argument_conversion import convert
-from taskmq.model.typed_values import DECODERS, QUOTED_TAG, TAG, VALUE, Tag, tag_of_dict
+from taskmq.codec.argument_conversion import convert
+from taskmq.codec.typed_values import DECODERS, QUOTED_TAG, TAG, VALUE, Tag, tag_of_dict
+from taskmq.jobs.envelope import Dependency
 
 __all__ = ["decode_arguments", "decode_result", "encode_arguments", "encode_result"]
 

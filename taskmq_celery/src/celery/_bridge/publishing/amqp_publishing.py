@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from amqp.basic_message import Message
 
 from celery import signals
-from taskmq.support.group_commit import MAX_IN_FLIGHT, MAX_REQUEST_BYTES, GroupCommit, own_copy
+from taskmq.base.threads.group_commit import MAX_IN_FLIGHT, MAX_REQUEST_BYTES, GroupCommit, own_copy
 from taskmq_celery.wire.amqp_confirms import TIMEOUT, Batch, ConfirmTimeout
 from taskmq_celery.wire.amqp_messages import MessageTemplate
 from taskmq_celery.wire.kombu_sockets import is_py_amqp

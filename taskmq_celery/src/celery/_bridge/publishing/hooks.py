@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from kombu import messaging
 
-from _taskmq_signatures import signature_of
 from celery import signals
 from celery.utils.sequences import is_concrete
+from taskmq.base.introspection.signatures import signature_of
 from taskmq_celery.configuration.task_options import has_options
 from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, SLOW, Signature, listed
 
@@ -166,7 +166,7 @@ def _key_from_result(app: Celery, signatures: Any) -> str | None:
 def _keys_first_argument(task: object) -> bool:
     if not has_options(task):
         return False
-    from taskmq.model.limits import template_names
+    from taskmq.jobs.limits import template_names
 
     first = next(iter(signature_of(task.run).parameters), None)
     templates = [(task.taskmq or {}).get(key) for key in KEYS]

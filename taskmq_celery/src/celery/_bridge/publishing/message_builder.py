@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.app.option_checks import check_call
 from celery.utils.functional import maybe_list
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 if TYPE_CHECKING:
     from celery.app.amqp import task_message

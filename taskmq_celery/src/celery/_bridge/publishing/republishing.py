@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from kombu.exceptions import OperationalError
 from kombu.utils.functional import retry_over_time
 
-from _taskmq_releases import Choice, follows_5_6
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.execution.shutdown_deadline import is_overdue
 
 if TYPE_CHECKING:

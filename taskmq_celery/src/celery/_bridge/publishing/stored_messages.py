@@ -14,9 +14,9 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.steps.suspension import is_broker_message
 from taskmq import Call, TaskContext
 from taskmq.call import Replacement
-from taskmq.envelope import Envelope, Sealed, load
 from taskmq.errors import ReleaseJob, RetryJob
 from taskmq.frontend.tasks import limits_of_call
+from taskmq.jobs.envelope import Envelope, Sealed, load
 from taskmq.records import JobFilter
 from taskmq.states import TERMINAL
 from taskmq.transport import known_capabilities

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from taskmq import JobState, Transport
-from taskmq.envelope import try_load
-from taskmq.model.job_states import states_of
+from taskmq.jobs.envelope import try_load
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL
+from taskmq.transport.job_states import states_of
 from taskmq_celery.message import GROUP_PREDECESSOR, JOINS
 
 __all__ = ["LOST", "Ancestry", "Blockers"]

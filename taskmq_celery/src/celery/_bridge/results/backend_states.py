@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 from celery.backends.native import NativeBackend
 from celery.backends.rpc import RPCBackend
 from taskmq.codec import JSON, Payload
-from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportUnavailable
-from taskmq.model.event_source import UNKNOWN, observed_envelope
+from taskmq.jobs.envelope import load
 from taskmq.records import Failure, JobRecord
 from taskmq.states import TERMINAL, JobState
+from taskmq.transport.event_source import UNKNOWN, observed_envelope
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.message import ID
 from taskmq_celery.wire.monitoring.reprs import without_call

@@ -16,9 +16,9 @@ import msgspec
 from kombu.utils.encoding import str_to_bytes
 
 from celery._bridge.engine import engine_for, translated
-from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.ids import new_id, random_bits
-from taskmq.support.slices import pages_of
+from taskmq.base.slices import pages_of
+from taskmq.jobs.documents import Document, DocumentChange
+from taskmq.jobs.ids import new_id, random_bits
 from taskmq.transport import Documents
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.message import MAILBOX, SAVED_GROUP

@@ -12,8 +12,8 @@ from typing import Any
 from billiard.exceptions import TimeLimitExceeded
 from kombu.exceptions import EncodeError
 
+from taskmq.base.introspection.exception_classes import imported_class, stand_in_class
 from taskmq.records import Failure
-from taskmq.support.exception_classes import imported_class, stand_in_class
 from taskmq_celery.encoded_failures import decode_failure
 
 __all__ = ["class_named", "failure_fields", "rebuild_exception"]

@@ -17,9 +17,9 @@ from kombu.exceptions import OperationalError
 from celery import states
 from celery._bridge.engine import engine_for
 from taskmq import ConfigError, JobState
+from taskmq.base.deadlines import within
 from taskmq.errors import TransportError
 from taskmq.states import TERMINAL
-from taskmq.support.deadlines import within
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ def forget(app: Celery, task_ids: Sequence[Any], is_ready: Callable[[str], bool]
 
 
 def _states(app: Celery, job_ids: list[str]) -> dict[str, JobState]:
-    from taskmq.model.job_states import states_of  # a caller may never need the engine
+    from taskmq.transport.job_states import states_of  # a caller may never need the engine
 
     records = ask(app, lambda engine: states_of(engine.transport, job_ids)) if job_ids else None
     return {record.id: record.state for record in records or () if record is not None}

@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Any
 
 from billiard.exceptions import WorkerLostError
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.engine import engine_for, translated
 from celery._bridge.results.ancestry import Ancestry
 from celery._bridge.results.exceptions import failure_fields
 from celery.exceptions import ChordError, NotRegistered, TaskError, TaskRevokedError
 from taskmq import JobState
-from taskmq.envelope import Envelope, load
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.errors import MessageError
-from taskmq.model.workflow_plans import COLLECT
+from taskmq.jobs.envelope import Envelope, load
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
+from taskmq.transport.documents.workflow_plans import COLLECT
 from taskmq_celery.codec import IGNORED, StoredResult
 from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import (

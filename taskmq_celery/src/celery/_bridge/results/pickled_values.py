@@ -11,7 +11,7 @@ from taskmq_celery.message import MESSAGE
 
 if TYPE_CHECKING:
     from taskmq import Call
-    from taskmq.envelope import Envelope
+    from taskmq.jobs.envelope import Envelope
 
 __all__ = ["is_only_pickled", "stores_pickles", "without_final_value"]
 

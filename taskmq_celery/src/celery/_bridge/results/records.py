@@ -12,9 +12,9 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.results.meta import SUCCESS, ended_metas, envelope_of, meta_of
 from taskmq import ConfigError, JobState
 from taskmq.errors import TransportError
-from taskmq.model.job_states import states_of
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
+from taskmq.transport.job_states import states_of
 from taskmq_celery.message import MESSAGE
 
 if TYPE_CHECKING:
@@ -138,6 +138,6 @@ def forget(app: Celery, task_ids: Sequence[str]) -> None:
         if transport.forget(task_ids) < len(task_ids):
             transport.bury(task_ids)
         if engine_for(app).config.job_logs:
-            from taskmq.model import job_logs  # imported only if configured
+            from taskmq.transport.documents import job_logs  # imported only if configured
 
             job_logs.delete_orphans(transport, task_ids)

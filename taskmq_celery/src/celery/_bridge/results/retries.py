@@ -18,9 +18,9 @@ from kombu.exceptions import OperationalError
 from kombu.utils.functional import retry_over_time
 
 from celery import exceptions
+from taskmq.base.threads.bounded_waits import long_wait
 from taskmq.errors import TransportUnavailable
-from taskmq.support.active_job import without_retries
-from taskmq.support.bounded_waits import long_wait
+from taskmq.jobs.active_job import without_retries
 
 __all__ = ["is_outage", "is_waiting", "limited_pause", "retried", "waiting"]
 

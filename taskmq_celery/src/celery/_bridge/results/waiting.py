@@ -13,10 +13,10 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.results.meta import meta_of
 from celery._bridge.results.retries import retried
 from taskmq import Transport
-from taskmq.model.job_states import states_of
+from taskmq.base.threads.bounded_waits import wait_interruptibly
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
-from taskmq.support.bounded_waits import wait_interruptibly
+from taskmq.transport.job_states import states_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery

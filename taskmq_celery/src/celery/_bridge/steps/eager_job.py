@@ -12,19 +12,19 @@ from celery._bridge.native.counterpart import counterpart_of
 from celery._bridge.native.values import encode_arguments
 from celery.result import EagerResult
 from taskmq import App, Call, Config, TaskContext
+from taskmq.base.clock import SystemClock
 from taskmq.call import Options
-from taskmq.clock import SystemClock
-from taskmq.envelope import load
 from taskmq.errors import JobSuspended, StepError
 from taskmq.frontend.eager import LEASE, SkippingClock
 from taskmq.frontend.steps import Journal, send_signal
 from taskmq.frontend.tasks import DELIVER_OUTCOME, FrontEnd
-from taskmq.model import step_records
-from taskmq.model.deliveries import INDEFINITELY
-from taskmq.model.step_records import ChildOutcome
+from taskmq.jobs.deliveries import INDEFINITELY
+from taskmq.jobs.envelope import load
 from taskmq.records import Loss
 from taskmq.states import JobState
 from taskmq.transport import Defer, Delivery, Reservation, checkpoints_of
+from taskmq.transport.documents import step_records
+from taskmq.transport.documents.step_records import ChildOutcome
 from taskmq_celery.codec import codec_name, kombu_codecs
 from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES, restarts_after_steps
 

@@ -12,8 +12,8 @@ from taskmq import ConfigError, TaskContext, Transport
 from taskmq.codec import Payload
 from taskmq.errors import EncodeError, TransportUnavailable
 from taskmq.frontend.steps import Journal, encode_value, within_limit
-from taskmq.model.step_records import Records
 from taskmq.transport import known_capabilities
+from taskmq.transport.documents.step_records import Records
 from taskmq_celery.codec import codec_name
 from taskmq_celery.execution.request_fields import message_parts
 from taskmq_celery.message import BODY, MESSAGE, task_id_of

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from celery._bridge.engine import engine_for, translated
 from taskmq.errors import JobFinished, UnknownJob
 from taskmq.frontend.steps import send_signal
-from taskmq.support.to_thread import submit_in_thread
+from taskmq.transport.to_thread import submit_in_thread
 
 from .journal import check_store
 from .signals import has_finished

@@ -19,10 +19,10 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.publishing.hooks import app_hook, is_observed
 from celery._bridge.results import custom_states
 from taskmq.errors import TransportUnavailable
-from taskmq.model import step_records
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import checkpoints_of
+from taskmq.transport.documents import step_records
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.message import EDITED, MAILBOX, NO_JOB_ID
 from taskmq_celery.wire.mode import mode_of

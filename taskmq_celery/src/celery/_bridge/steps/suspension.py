@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from celery._state import get_current_task
 from taskmq import TaskContext
-from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import JobSuspended, RejectJob, TransportError
 from taskmq.frontend.running import Killed
 from taskmq.frontend.tasks import active_context
-from taskmq.model.deliveries import ReleaseInPlace
-from taskmq.model.documents import job_kind
-from taskmq.model.step_records import OUTCOME, SIGNAL
+from taskmq.jobs.deliveries import ReleaseInPlace
+from taskmq.jobs.documents import job_kind
+from taskmq.jobs.envelope import Envelope, Sealed
 from taskmq.transport import known_capabilities
+from taskmq.transport.documents.step_records import OUTCOME, SIGNAL
 from taskmq_celery.message import MESSAGE, STORED
 from taskmq_celery.wire.mode import broker_of
 

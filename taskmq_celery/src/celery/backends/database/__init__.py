@@ -19,7 +19,6 @@ from kombu.exceptions import EncodeError
 from kombu.utils.encoding import ensure_bytes
 from kombu.utils.imports import symbol_by_name
 
-from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery.backends.base import BaseBackend
 from celery.backends.open_chords import OPEN_CHORD, in_batches, needed_results
@@ -28,6 +27,7 @@ from celery.exceptions import ImproperlyConfigured
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
 from celery.utils.time import maybe_timedelta
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 try:
     import sqlalchemy  # noqa: F401  # optional dependency

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from sqlalchemy.types import LargeBinary, TypeDecorator
 
-from _taskmq_releases import Choice, follows_5_6
 from celery._state import get_current_app
+from taskmq.base.celery.releases import Choice, follows_5_6
 
 from . import pickles
 

@@ -20,10 +20,10 @@ from typing import Any, NamedTuple
 
 from kombu.utils.functional import retry_over_time
 
-from _taskmq_releases import Choice, follows_5_6
-from _taskmq_signatures import signature_of
 from celery._state import known_settings
 from celery.local import Proxy
+from taskmq.base.celery.releases import Choice, follows_5_6
+from taskmq.base.introspection.signatures import signature_of
 
 __all__ = ("Signal",)
 

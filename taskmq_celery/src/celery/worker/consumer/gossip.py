@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from kombu.messaging import Consumer
 from kombu.mixins import ConsumerMixin
 
-from _taskmq_late_binding import monotonic
 from celery import bootsteps
 from celery._bridge.supervision import SupervisedThread
 from celery.utils.log import get_logger
 from celery.utils.objects import Bunch
 from celery.worker.eventloop import on_hub
+from taskmq.base.late_binding import monotonic
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .mingle import Mingle

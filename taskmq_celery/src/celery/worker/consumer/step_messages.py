@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 
 from kombu.transport import virtual
 
-from _taskmq_late_binding import monotonic
 from celery._bridge.supervision import SupervisedThread
 from celery.utils.log import get_logger
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.worker.eventloop import PATIENCE, call_on
+from taskmq.base.late_binding import monotonic
 from taskmq_celery.kombu_private import open_amqp_socket, wrap_deliveries
 from taskmq_celery.wire.kombu_sockets import is_py_amqp
 

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import msgspec
 
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.jobs.documents import Document, DocumentChange
 
 from .admin import BrokerAdmin
 from .drivers.base import BEAT_QUEUE, Driver, NotPermitted

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
-from taskmq.model.documents import JOB_KIND_PREFIX, JOB_LOG_KINDS, Document, DocumentChange
-from taskmq.model.event_source import EventSource
-from taskmq.model.scans import JobScan, ScanPage, scan_of
+from taskmq.jobs.documents import JOB_KIND_PREFIX, JOB_LOG_KINDS, Document, DocumentChange
+from taskmq.jobs.envelope import Sealed
 from taskmq.states import JobState
 from taskmq.transport import Capabilities, Delivery, Enqueued, Listener, Transport
+from taskmq.transport.event_source import EventSource
+from taskmq.transport.scans import JobScan, ScanPage, scan_of
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import MAILBOX, SAVED_GROUP
 from taskmq_celery.wire.merged import MergedTransport

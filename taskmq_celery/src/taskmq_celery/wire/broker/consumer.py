@@ -9,16 +9,16 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol
 
 from taskmq import Config
-from taskmq.clock import boot_time
-from taskmq.model.lease_grace import grace_period
-from taskmq.support.stall_detection import (
+from taskmq.base.clock import boot_time
+from taskmq.base.stall_detection import (
     MAX_STORE_CALL,
     STORE_TIMEOUT,
     LoopPhase,
     StallDetector,
 )
-from taskmq.support.supervision import SupervisedThread
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.transport import Ack, Delivery, Exchange, LeaseStatus, Reservation, Settlement
+from taskmq.transport.lease_grace import grace_period
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.polling import lease_settings
 from taskmq_celery.wire.prefetch_settings import CELERY_MULTIPLIER, eta_task_limit

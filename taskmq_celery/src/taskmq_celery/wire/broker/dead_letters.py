@@ -12,9 +12,9 @@ from contextlib import suppress
 import msgspec
 
 from taskmq import JobState
-from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import EncodeError
-from taskmq.model.argument_reprs import reprs_of
+from taskmq.jobs.argument_reprs import reprs_of
+from taskmq.jobs.envelope import VERSION, Envelope, Sealed
 from taskmq.records import Failure, JobRecord
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import BODY

@@ -11,7 +11,7 @@ from functools import partial
 from kombu.utils.functional import LRUCache
 
 from taskmq import JobState
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.records import Dropped, Failure
 from taskmq.transport import (
     Ack,

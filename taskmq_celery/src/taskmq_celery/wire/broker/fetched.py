@@ -8,7 +8,7 @@ from typing import Any
 
 from kombu.compression import compress
 
-from taskmq.clock import real_monotonic
+from taskmq.base.clock import real_monotonic
 from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
 
 __all__ = ["NOTES", "Fetched", "json_message"]

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from taskmq import JobState
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, LeaseStatus
 from taskmq_celery.execution.received_job import ANNOUNCED_HEADER

@@ -7,15 +7,15 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import SystemClock
+from taskmq.base.idle_calls import IdleGate
+from taskmq.base.urls import without_passwords
 from taskmq.errors import TaskmqError, TransportUnavailable
-from taskmq.model.forwarding import ForwardingTransport
+from taskmq.jobs.envelope import Sealed
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.support.idle import IdleGate
-from taskmq.support.urls import without_passwords
 from taskmq.transport import Enqueued, Listener, Transport
+from taskmq.transport.wrappers import ForwardingTransport
 
 from .drivers.base import logger
 

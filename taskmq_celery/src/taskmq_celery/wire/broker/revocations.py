@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from taskmq.base.slices import pages_of
 from taskmq.errors import TransportError
-from taskmq.support.slices import pages_of
 from taskmq.transport import LeaseStatus
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.engine_config import is_wanted

@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any
 
 from taskmq import Transport
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
+from taskmq.base.idle_calls import IdleGate
 from taskmq.plugins import open_transport
-from taskmq.support.idle import IdleGate
 from taskmq.transports.amqp.options import parse
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import BROKERS, broker_url

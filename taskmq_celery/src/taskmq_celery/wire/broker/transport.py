@@ -12,13 +12,11 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from taskmq import ConfigError, JobState
-from taskmq.clock import SystemClock
-from taskmq.envelope import Sealed
-from taskmq.model.event_source import EventSource
-from taskmq.model.forwarding import ForwardingTransport
+from taskmq.base.clock import SystemClock
+from taskmq.base.threads.supervision import SupervisedThread
+from taskmq.jobs.envelope import Sealed
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import (
     Capabilities,
     Delivery,
@@ -30,6 +28,8 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transport.event_source import EventSource
+from taskmq.transport.wrappers import ForwardingTransport
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.polling import polling_interval

@@ -21,7 +21,7 @@ REPLY_TIMEOUT = 5.0
 
 
 class CeleryControl:
-    """Implements `taskmq.model.remote_control.RemoteControl`."""
+    """Implements `taskmq.transport.remote_control.RemoteControl`."""
 
     def __init__(self, app: CeleryApp) -> None:
         self._app = app

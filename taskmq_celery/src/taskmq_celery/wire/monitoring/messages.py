@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from taskmq.model.event_source import JobEvent, JobEventKind, WorkerEvent
+from taskmq.transport.event_source import JobEvent, JobEventKind, WorkerEvent
 from taskmq_celery.wire.send_time import SENT_AT
 
 from .reprs import arguments_of, clipped, failure_of, payload_of

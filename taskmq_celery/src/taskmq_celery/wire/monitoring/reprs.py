@@ -11,8 +11,8 @@ import re
 from typing import Any
 
 from taskmq.codec import JSON, Payload
-from taskmq.model.event_source import TEXT
 from taskmq.records import Failure
+from taskmq.transport.event_source import TEXT
 
 __all__ = ["arguments_of", "clipped", "failure_of", "payload_of", "without_call"]
 

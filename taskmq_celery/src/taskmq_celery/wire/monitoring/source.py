@@ -13,7 +13,7 @@ from kombu.messaging import Consumer, Producer
 from kombu.serialization import loads
 
 from taskmq.errors import TransportUnavailable
-from taskmq.model.event_source import JobEvent, Unreadable, Update, WorkerEvent
+from taskmq.transport.event_source import JobEvent, Unreadable, Update, WorkerEvent
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
@@ -41,7 +41,7 @@ UNREADABLE_REPLY = Unreadable(
 
 
 class CeleryEvents:
-    """Implements `taskmq.model.event_source.EventSource`."""
+    """Implements `taskmq.transport.event_source.EventSource`."""
 
     def __init__(self, app: CeleryApp, names: QueueNames) -> None:
         self._app, self._names = app, names

@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import Any
 
 from taskmq.transports.redis.errors import FAILURES
-from taskmq.transports.redis.list_watcher import ListWatcher
-from taskmq.transports.redis.lists import Lists
+from taskmq.transports.redis.lists.keys import Lists
+from taskmq.transports.redis.lists.subscription import StoreKeys
+from taskmq.transports.redis.lists.watcher import ListWatcher
 from taskmq.transports.redis.options import Options
 from taskmq.transports.redis.server import Server
-from taskmq.transports.redis.subscription import StoreKeys
 from taskmq_celery.wire.polling import check_interval, polling_interval
 
 from .pipelines import Pipelines

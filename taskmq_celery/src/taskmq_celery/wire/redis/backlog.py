@@ -9,11 +9,11 @@ from itertools import islice
 from msgspec.structs import replace
 
 from taskmq import JobState, Transport
-from taskmq.envelope import Envelope, load
-from taskmq.model.merging import added_stats
-from taskmq.model.scans import JobScan, ScanPage, page_of
+from taskmq.jobs.envelope import Envelope, load
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
+from taskmq.transport.merged_sources import added_stats
+from taskmq.transport.scans import JobScan, ScanPage, page_of
+from taskmq.transports.redis.lists.inbound import InboundStore, taken_at, wrapped_message
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader, parse_payload

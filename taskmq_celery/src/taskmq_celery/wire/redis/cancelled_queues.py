@@ -12,9 +12,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq.errors import TransportError
-from taskmq.model.merging import combined
 from taskmq.transport import Defer, Exchange, Nack, Release, Reservation, RetryLater, Settlement
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transport.merged_sources import combined
+from taskmq.transports.redis.lists.inbound import InboundStore
 
 from .delayed_tasks import return_retries
 

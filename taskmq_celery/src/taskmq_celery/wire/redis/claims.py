@@ -26,9 +26,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from taskmq.base.private_folder import list_private, write_private
 from taskmq.frontend.admin import has_ended, mark_of_this_process
 from taskmq.records import ProcessMark
-from taskmq.support.private_folder import list_private, write_private
 
 from .pipelines import Command, Pipelines
 from .settings import OWNERS

@@ -9,9 +9,9 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, NamedTuple
 
+from taskmq.base.deadlines import left
+from taskmq.base.threads.group_commit import MAX_IN_FLIGHT, MAX_REQUEST_BYTES, GroupCommit
 from taskmq.errors import StoreFull, TransportError, TransportTimeout, TransportUnavailable
-from taskmq.support.deadlines import left
-from taskmq.support.group_commit import MAX_IN_FLIGHT, MAX_REQUEST_BYTES, GroupCommit
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.options import Options
 from taskmq.transports.redis.receipts import Receipt, receipt_for

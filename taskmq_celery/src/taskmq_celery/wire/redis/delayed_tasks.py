@@ -21,12 +21,12 @@ from kombu import serialization
 from kombu.compression import compress
 from kombu.utils.encoding import ensure_bytes
 
+from taskmq.base.deadlines import anew
 from taskmq.errors import TransportError
 from taskmq.records import WorkerRecord
-from taskmq.support.deadlines import anew
 from taskmq.transport import Delivery
-from taskmq.transports.redis.inbound import InboundStore
-from taskmq.transports.redis.requeue import QueuedMessage
+from taskmq.transports.redis.lists.inbound import InboundStore
+from taskmq.transports.redis.lists.requeue import QueuedMessage
 from taskmq_celery.codec import content_types
 from taskmq_celery.wire.messages import parse_payload
 from taskmq_celery.wire.worker_liveness import is_gone, is_local

@@ -7,11 +7,11 @@ from collections.abc import Container, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.envelope import load, without_arguments
+from taskmq.base.units import parse_size
 from taskmq.errors import ConfigError, MessageError
-from taskmq.support.units import parse_size
+from taskmq.jobs.envelope import load, without_arguments
 from taskmq.transport import Delivery
-from taskmq.transports.redis.inbound import Budgeted
+from taskmq.transports.redis.lists.inbound import Budgeted
 from taskmq_celery.message import BODY
 
 __all__ = ["budgeted_failures", "dead_letter_bytes"]

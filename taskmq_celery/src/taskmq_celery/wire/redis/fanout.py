@@ -12,8 +12,8 @@ from typing import Any
 from kombu.utils.json import dumps
 from kombu.utils.uuid import uuid
 
-from taskmq.support.supervision import SupervisedThread
-from taskmq.transports.redis.lists import Lists
+from taskmq.base.threads.supervision import SupervisedThread
+from taskmq.transports.redis.lists.keys import Lists
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, socket_options
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, cast
 
-from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Transport
+from taskmq.transport.wrappers import ForwardingTransport
 
 from .delayed_tasks import return_all
 from .transport import RedisWire

@@ -11,12 +11,11 @@ from kombu.utils.scheduling import cycle_by_name
 from msgspec.structs import replace
 
 from taskmq.codec import Payload
-from taskmq.envelope import DAY, Envelope, load
 from taskmq.errors import MessageError, TransportError
 from taskmq.frontend.admin import was_run_now
-from taskmq.model.deliveries import is_full
-from taskmq.model.failures import describe
-from taskmq.model.forwarding import ForwardingTransport, with_fields
+from taskmq.jobs.deliveries import is_full
+from taskmq.jobs.envelope import DAY, Envelope, load
+from taskmq.jobs.failures import describe
 from taskmq.records import MaintenanceReport
 from taskmq.transport import (
     Ack,
@@ -30,7 +29,8 @@ from taskmq.transport import (
     Reservation,
     Settlement,
 )
-from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
+from taskmq.transport.wrappers import ForwardingTransport, with_fields
+from taskmq.transports.redis.lists.inbound import InboundStore, taken_at, wrapped_message
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.execution.result_encoding import NO_RECORD, Unrecorded
 from taskmq_celery.message import ID, KEY, MESSAGE, REVOKED_HEADER, TRANSIENT

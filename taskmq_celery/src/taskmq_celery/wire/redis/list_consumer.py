@@ -10,7 +10,7 @@ import redis.exceptions
 
 from taskmq.errors import TransportError
 from taskmq.transports.redis.errors import FAILURES
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.polling import check_interval, polling_interval
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 
 from taskmq.records import WorkerRecord
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq_celery.wire.worker_liveness import is_gone
 
 __all__ = ["LiveWorkers"]

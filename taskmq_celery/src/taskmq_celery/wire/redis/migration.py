@@ -11,12 +11,12 @@ from typing import Any
 from redis import ResponseError
 
 from taskmq import JobState
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.model import step_records
-from taskmq.model.documents import job_kind
+from taskmq.jobs.documents import job_kind
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transport.documents import step_records
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq.transports.redis.server import allows_scripting
 from taskmq.transports.redis.transfer import copy_jobs, is_same_store, remove_jobs
 from taskmq_celery.celery_app import CeleryApp

@@ -8,7 +8,7 @@ from dataclasses import replace
 from redis import ResponseError
 
 from taskmq import Transport
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.transports.redis import Options, transport
 from taskmq.transports.redis.server import Server

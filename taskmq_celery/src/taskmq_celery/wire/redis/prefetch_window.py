@@ -13,11 +13,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 
-from taskmq.clock import real_time
+from taskmq.base.clock import real_time
 from taskmq.errors import TransportError
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.transport import Defer, Expire, Release, Revoke, Settlement
-from taskmq.transports.redis.inbound import InboundStore, Room
+from taskmq.transports.redis.lists.inbound import InboundStore, Room
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.polling import polling_interval
 from taskmq_celery.wire.prefetch_settings import CELERY_MULTIPLIER, eta_task_limit

@@ -10,7 +10,7 @@ import math
 from typing import Any
 
 from taskmq.records import WorkerRecord
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq_celery.wire.prefetch_settings import eta_task_limit
 from taskmq_celery.wire.worker_liveness import is_gone
 

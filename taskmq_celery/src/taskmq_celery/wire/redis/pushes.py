@@ -20,7 +20,7 @@ from redis import ConnectionError as RedisConnectionError
 from redis import ConnectionPool, ResponseError
 from redis import TimeoutError as RedisTimeoutError
 
-from _taskmq_first_use import once
+from taskmq.base.first_use import once
 from taskmq.errors import ConfigError
 from taskmq.transports.redis.connections import checkout
 from taskmq.transports.redis.demotion import FollowsPrimary, follow_primary

@@ -20,8 +20,8 @@ from taskmq.errors import ConfigError, StoreFull, TransportError, TransportUnava
 from taskmq.transport import Ack, Settlement
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.errors import FAILURES, translate
-from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.links import ServerLink
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq.transports.redis.options import Options
 from taskmq_celery.execution.result_encoding import (
     CARRIER,

@@ -10,9 +10,9 @@ from kombu.utils.uuid import uuid
 from msgspec.structs import replace
 
 from taskmq import TaskContext
-from taskmq.envelope import Sealed
 from taskmq.errors import MessageError
-from taskmq.transports.redis.inbound import wrap_message
+from taskmq.jobs.envelope import Sealed
+from taskmq.transports.redis.lists.inbound import wrap_message
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.messages import BrokerMessage
 from taskmq_celery.wire.send_time import PROPERTY, continuing, stamp

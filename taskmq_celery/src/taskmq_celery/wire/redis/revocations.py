@@ -10,8 +10,8 @@ import time
 from collections.abc import Sequence
 
 from taskmq import Transport
-from taskmq.envelope import DAY, VERSION, Envelope, seal
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.jobs.envelope import DAY, VERSION, Envelope, seal
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES
 from taskmq_celery.message import TOMBSTONE, task_id_of
 from taskmq_celery.wire.send_time import called_at

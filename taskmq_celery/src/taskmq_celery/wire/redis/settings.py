@@ -12,7 +12,7 @@ from kombu.utils.imports import symbol_by_name
 from kombu.utils.url import url_to_parts
 
 from taskmq import ConfigError
-from taskmq.transports.redis.lists import Lists
+from taskmq.transports.redis.lists.keys import Lists
 from taskmq.transports.redis.options import (
     PORT,
     SENTINEL_PORT,

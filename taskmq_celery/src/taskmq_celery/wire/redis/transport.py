@@ -7,16 +7,16 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import SystemClock
 from taskmq.errors import TransportError
-from taskmq.model.event_source import EventSource
-from taskmq.model.forwarding import ForwardingTransport
-from taskmq.model.scans import JobScan, ScanPage, scan_of
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobFilter, JobRecord, QueueStats, WorkerRecord
 from taskmq.states import JobState
 from taskmq.transport import Enqueued, Exchange, Reservation, Settlement, Transport
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transport.event_source import EventSource
+from taskmq.transport.scans import JobScan, ScanPage, scan_of
+from taskmq.transport.wrappers import ForwardingTransport
+from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq.transports.redis.options import Options, parse
 from taskmq.transports.redis.queue_order import celery_message_error
 from taskmq_celery.celery_app import CeleryApp

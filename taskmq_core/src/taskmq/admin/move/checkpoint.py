@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from taskmq.model.documents import DocumentChange
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Documents
 
 from .errors import MoveError

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from taskmq.model.deliveries import DEDUP_PREFIX
-from taskmq.model.documents import job_kind
-from taskmq.model.lease_grace import OWNER
-from taskmq.model.transfer import Exporter, JobSnapshot
+from taskmq.jobs.deliveries import DEDUP_PREFIX
+from taskmq.jobs.documents import job_kind
 from taskmq.records import JobRecord, WorkerRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Capabilities, Transport
+from taskmq.transport.lease_grace import OWNER
+from taskmq.transport.transfer import Exporter, JobSnapshot
 
 from .errors import MoveError
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from taskmq.model.deliveries import DEDUP_PREFIX
-from taskmq.model.transfer import Exporter, JobSnapshot
+from taskmq.jobs.deliveries import DEDUP_PREFIX
 from taskmq.states import JobState
 from taskmq.transport import Transport
+from taskmq.transport.transfer import Exporter, JobSnapshot
 
 __all__ = ["CLAIMS", "KEYS", "PAUSES", "RATES", "Inventory", "chained", "section_of"]
 

@@ -14,10 +14,12 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.errors import ConfigError
-from taskmq.model.forwarding import StoreWrapper
-from taskmq.model.transfer import (
+from taskmq.records import WorkerRecord
+from taskmq.states import TERMINAL, JobState
+from taskmq.transport import Transport, clock_offset
+from taskmq.transport.transfer import (
     ON_HOLD,
     Deadlines,
     JobSnapshot,
@@ -25,9 +27,7 @@ from taskmq.model.transfer import (
     importer_of,
     without_eviction,
 )
-from taskmq.records import WorkerRecord
-from taskmq.states import TERMINAL, JobState
-from taskmq.transport import Transport, clock_offset
+from taskmq.transport.wrappers import StoreWrapper
 
 from . import checks
 from .checkpoint import CheckpointStore

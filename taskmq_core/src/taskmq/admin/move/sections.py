@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from taskmq.clock import Clock
-from taskmq.model import declarations
-from taskmq.model.deliveries import DEDUP_PREFIX
-from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.transfer import Exporter, Importer
+from taskmq.base.clock import Clock
+from taskmq.jobs.deliveries import DEDUP_PREFIX
+from taskmq.jobs.documents import Document, DocumentChange
 from taskmq.transport import Transport
+from taskmq.transport.documents import declarations
+from taskmq.transport.transfer import Exporter, Importer
 
 from .inventory import CLAIMS, KEYS, PAUSES, RATES, section_of
 

@@ -6,7 +6,7 @@ import argparse
 import re
 from collections.abc import Callable
 
-from taskmq.support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
+from taskmq.base.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
 
 __all__ = [
     "AddCommand",

@@ -6,8 +6,8 @@ import argparse
 from pathlib import Path
 from typing import Any
 
+from taskmq.base.stall_detection import STUCK_AFTER
 from taskmq.logs import LEVELS
-from taskmq.support.stall_detection import STUCK_AFTER
 
 from .common import (
     AddCommand,

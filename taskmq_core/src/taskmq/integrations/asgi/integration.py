@@ -15,8 +15,8 @@ from contextlib import (
 from typing import Any
 
 from taskmq import App, Middleware, Task
-from taskmq.client.binding import find_injected
 from taskmq.hooks import WorkerHook
+from taskmq.tasks.binding import find_injected
 
 from .plan import Plan
 from .trace_headers import PropagateTrace

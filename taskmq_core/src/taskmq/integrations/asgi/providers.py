@@ -12,7 +12,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
 
-from taskmq.support.event_loops import ContextOnLoop, LoopThread, can_wait_for
+from taskmq.base.threads.event_loops import ContextOnLoop, LoopThread, can_wait_for
 
 __all__ = ["Provider", "constant"]
 

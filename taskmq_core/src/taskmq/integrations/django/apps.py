@@ -15,7 +15,7 @@ from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate
 
 from taskmq import ConfigError
-from taskmq.support.urls import without_passwords
+from taskmq.base.urls import without_passwords
 
 from .outbox_table import TABLE, VENDORS, missing_table
 from .permissions import create_after_migrate

@@ -18,7 +18,7 @@ from weakref import WeakSet
 
 from django.db import OperationalError, connections
 
-from taskmq.support.active_job import active_context
+from taskmq.jobs.active_job import active_context
 from taskmq.transactions.django import SettingsWatch
 from taskmq.transactions.django_connections import used_connections
 from taskmq.transactions.drivers import is_in_transaction
@@ -195,7 +195,7 @@ class _ThisThread(threading.local):
 
 
 class BorrowedConnections:
-    """The `taskmq.support.job_threads.ThreadResources` of a process. SQLite needs no bound."""
+    """The `taskmq.jobs.job_threads.ThreadResources` of a process. SQLite needs no bound."""
 
     def __init__(self) -> None:
         self.limit = DEFAULT_LIMIT

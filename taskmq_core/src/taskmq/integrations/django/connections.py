@@ -10,11 +10,11 @@ from typing import Any
 from django.conf import settings
 
 from taskmq.app import App
+from taskmq.base.threads.renewing_executor import renewals
 from taskmq.execution.task_hooks import call_hook
 from taskmq.hooks import WorkerHook
-from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
-from taskmq.support.renewing_executor import renewals
+from taskmq.tasks.middleware import Middleware, Run
 from taskmq.transactions.django_connections import used_connections
 
 from .framework import DjangoFramework, async_scope

@@ -8,10 +8,10 @@ from typing import Any
 from django.apps import apps
 from django.db import transaction
 
-from _taskmq_releases import Choice, follows_5_6
-from taskmq.client.function_tasks import TaskBase
+from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.compat.app import ConvertedApp
 from taskmq.compat.celery_messages import StoredOutcome
+from taskmq.tasks.function_tasks import TaskBase
 
 from .connections import ClosingConnections
 from .lazy_app import DjangoApp

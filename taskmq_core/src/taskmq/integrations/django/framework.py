@@ -16,12 +16,12 @@ from asgiref.sync import AsyncToSync, async_to_sync, sync_to_async
 from django.db import connections
 from django.utils import asyncio as async_checks
 
-from _taskmq_first_use import once
 from taskmq.app import App
+from taskmq.base.drivers.django_private import replace_loop_check
+from taskmq.base.first_use import once
+from taskmq.base.threads.event_loops import captured, running_loop
 from taskmq.client.runtime import Runtime
 from taskmq.execution.frameworks import Framework
-from taskmq.support.django_private import replace_loop_check
-from taskmq.support.event_loops import captured, running_loop
 from taskmq.transactions.django_connections import used_connections
 
 from .job_scope import JobScope, borrowed, borrowed_for

@@ -12,10 +12,10 @@ from typing import Any
 
 from django.conf import UserSettingsHolder, global_settings, settings
 
-from _taskmq_first_use import once
 from taskmq import Config, ConfigError
-from taskmq.model.given_transport import GivenTransport
-from taskmq.support.django_private import has_test_environment
+from taskmq.base.drivers.django_private import has_test_environment
+from taskmq.base.first_use import once
+from taskmq.base.given_transport import GivenTransport
 
 __all__ = ["MEMORY", "config_for_tests", "current_test", "tests_are_running"]
 

@@ -11,9 +11,9 @@ from typing import ParamSpec, TypeVar
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 
-from _taskmq_first_use import once
 from taskmq.app import App
-from taskmq.support.job_threads import JobThreads, job_threads
+from taskmq.base.first_use import once
+from taskmq.jobs.job_threads import JobThreads, job_threads
 
 from .borrowed_connections import DEFAULT_LIMIT, BorrowedConnections
 

@@ -15,8 +15,8 @@ from django.apps import apps
 from django.db import connections
 from django.db.backends.signals import connection_created
 
-from taskmq.support.to_thread import transaction_thread_finders
 from taskmq.transactions.django_connections import used_connections
+from taskmq.transport.to_thread import transaction_thread_finders
 
 __all__ = ["may_be_in_transaction", "waiting_caller"]
 

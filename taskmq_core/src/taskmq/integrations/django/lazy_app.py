@@ -20,21 +20,21 @@ from django.utils.connection import ConnectionProxy
 from django.utils.module_loading import autodiscover_modules
 
 from taskmq import Config
+from taskmq.base.introspection.overrides import loop_safe
 from taskmq.call import Call
 from taskmq.client.enqueue import WithDocuments
 from taskmq.client.front_end import AfterCommit, FrontEnd
-from taskmq.client.function_tasks import TaskBase
+from taskmq.client.outbox import Outbox
 from taskmq.client.prepared_submit import PreparedSubmit
-from taskmq.client.routing import Router
+from taskmq.client.results.result import Result
 from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
-from taskmq.lazy_app import LazyApp, LazyRuntime
-from taskmq.model import aliases
-from taskmq.outbox import Outbox
-from taskmq.result import Result
+from taskmq.frontend.lazy_app import LazyApp, LazyRuntime
 from taskmq.schedule import Schedule
-from taskmq.support.overrides import loop_safe
+from taskmq.tasks.function_tasks import TaskBase
+from taskmq.tasks.routing import Router
 from taskmq.transport import Enqueued, Transport, known_capabilities
+from taskmq.transport.documents import aliases
 
 from .extension import ExtensionConfig
 from .isolation import MEMORY, config_for_tests, current_test, tests_are_running

@@ -13,17 +13,17 @@ from django.db import connections
 
 from taskmq.client.enqueue import OwnOutbox
 from taskmq.client.optional_stores import backlog_cipher
+from taskmq.client.outbox import Outbox
+from taskmq.client.outbox.backlog import BacklogPart
+from taskmq.client.spool import Batch, Forwarder
 from taskmq.config import Config
-from taskmq.envelope import Sealed
 from taskmq.errors import TaskmqError
-from taskmq.model import aliases
-from taskmq.model.documents import DocumentChange
-from taskmq.model.earlier_jobs import outside_ids
-from taskmq.outbox import Outbox
-from taskmq.outbox.backlog import BacklogPart
-from taskmq.spool import Batch, Forwarder
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import Sealed
 from taskmq.transactions.django import in_last_transaction
 from taskmq.transport import Enqueued, Transport
+from taskmq.transport.documents import aliases
+from taskmq.transport.earlier_jobs import outside_ids
 
 from .outbox_table import DjangoOutboxTable
 

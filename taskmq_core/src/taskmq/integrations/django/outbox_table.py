@@ -12,11 +12,18 @@ from typing import Any, TypeVar
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import OperationalError, ProgrammingError, connections, transaction
 
+from taskmq.base.warn_once import warn_once
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable
-from taskmq.model.ids import new_id
-from taskmq.model.outbox_table import POSTGRES_TIME, CommitListener, NewRow, OutboxTable, Row, pages
-from taskmq.support.warn_once import warn_once
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Transport
+from taskmq.transport.outbox_table import (
+    POSTGRES_TIME,
+    CommitListener,
+    NewRow,
+    OutboxTable,
+    Row,
+    pages,
+)
 
 __all__ = ["TABLE", "VENDORS", "DjangoOutboxTable", "missing_table"]
 

@@ -8,10 +8,10 @@ from typing import Any
 
 from django.conf import settings
 
-from _taskmq_first_use import once
 from taskmq import ConfigError
-from taskmq.client.adoption import adopter
+from taskmq.base.first_use import once
 from taskmq.integrations.app_settings import AppSettings, config_fields, read_settings
+from taskmq.tasks.adoption import adopter
 
 from .lazy_app import DjangoApp
 

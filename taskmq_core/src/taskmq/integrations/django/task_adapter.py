@@ -12,12 +12,12 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.tasks import TaskContext as DjangoContext
 
-from taskmq.context import TaskContext, current_task
 from taskmq.errors import SoftTimeLimit
-from taskmq.model.failures import describe
-from taskmq.model.policy import TaskPolicy
-from taskmq.support.to_thread import in_thread
-from taskmq.tasks import FunctionTask, task_name
+from taskmq.jobs.failures import describe
+from taskmq.jobs.policy import TaskPolicy
+from taskmq.tasks.context import TaskContext, current_task
+from taskmq.tasks.task import FunctionTask, task_name
+from taskmq.transport.to_thread import in_thread
 
 from .job_scope import JobScope
 from .task_calls import CallBuilder, normalized

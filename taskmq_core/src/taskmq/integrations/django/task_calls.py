@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from taskmq import Config
 from taskmq.call import Call, Options
-from taskmq.tasks import Task
+from taskmq.tasks.task import Task
 
 from .task_results import HEADER, Request
 

@@ -9,9 +9,9 @@ from logging.handlers import RotatingFileHandler, TimedRotatingFileHandler, Watc
 from django.conf import settings
 from django.utils.log import RequireDebugFalse, RequireDebugTrue
 
+from taskmq.base.log_file import LogFileHandler
 from taskmq.hooks import WorkerHook
 from taskmq.logs import JsonFormatter, PrettyFormatter, SkipPrinted
-from taskmq.support.log_file import LogFileHandler
 
 __all__ = ["TaskLogLevel", "logger", "only_writes_text"]
 

@@ -14,14 +14,14 @@ from django.tasks import TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 
 from taskmq import App
-from taskmq.context import TaskContext
-from taskmq.envelope import load
+from taskmq.base.introspection.exception_classes import imported_class, stand_in_class
 from taskmq.errors import JobExpired, JobRevoked, ResultError, TransportError, WorkerLost
-from taskmq.model.failures import describe
+from taskmq.jobs.envelope import load
+from taskmq.jobs.failures import describe
 from taskmq.records import Failure, JobRecord
 from taskmq.states import TERMINAL, Event, JobState
-from taskmq.support.exception_classes import imported_class, stand_in_class
-from taskmq.tasks import task_name
+from taskmq.tasks.context import TaskContext
+from taskmq.tasks.task import task_name
 
 __all__ = [
     "HEADER",

@@ -20,15 +20,15 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from taskmq import ConfigError, Retry
+from taskmq.base.durations import Duration
+from taskmq.base.introspection.overrides import are_loop_safe, loop_safe
+from taskmq.base.validation import identifier
 from taskmq.call import Call
 from taskmq.client.async_submit import runs_blocking_code, submit_on_loop
-from taskmq.durations import Duration
 from taskmq.integrations.app_settings import lowercase_keys
-from taskmq.model.policy import TaskPolicy
+from taskmq.jobs.policy import TaskPolicy
 from taskmq.records import JobRecord
-from taskmq.support.overrides import are_loop_safe, loop_safe
-from taskmq.support.validation import identifier
-from taskmq.tasks import task_name
+from taskmq.tasks.task import task_name
 
 from .lazy_app import DjangoApp
 from .project import get_app

@@ -11,8 +11,8 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from taskmq import App
+from taskmq.base.urls import normalized, sqlite_path
 from taskmq.errors import TransportUnavailable
-from taskmq.support.urls import normalized, sqlite_path
 from taskmq.transactions.django import after_commit, open_transactions
 
 from .known_connections import may_be_in_transaction

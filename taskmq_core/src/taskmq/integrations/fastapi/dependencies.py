@@ -19,11 +19,11 @@ from starlette.datastructures import State
 from starlette.requests import HTTPConnection
 from starlette.responses import Response
 
-from _taskmq_signatures import signature_of
 from taskmq import ConfigError, Task
+from taskmq.base.introspection.annotations import Unresolved, hints_of
+from taskmq.base.introspection.signatures import signature_of
 from taskmq.integrations.asgi.plan import Plan, PlanBuilder, name_of
 from taskmq.integrations.asgi.providers import Provider, constant
-from taskmq.support.annotations import Unresolved, hints_of
 
 __all__ = ["Compiler", "Dependency", "SharedValues", "lifespan_state", "task_dependencies"]
 

@@ -13,14 +13,14 @@ from werkzeug.local import LocalProxy
 
 from taskmq import App, Config, ConfigError, Middleware
 from taskmq.client.front_end import FrontEnd
-from taskmq.client.function_tasks import TaskBase
-from taskmq.client.routing import Routing
 from taskmq.client.runtime import Runtime
 from taskmq.codec import Codec
 from taskmq.hooks import WorkerHook
 from taskmq.integrations.app_settings import AppSettings, read_settings
-from taskmq.middleware import Run
 from taskmq.schedule import Schedule
+from taskmq.tasks.function_tasks import TaskBase
+from taskmq.tasks.middleware import Run
+from taskmq.tasks.routing import Routing
 from taskmq.transport import Transport
 
 from .command import taskmq_command

@@ -21,11 +21,11 @@ from litestar.typing import FieldDefinition
 from litestar.utils.signature import ParsedSignature
 from litestar.utils.sync import AsyncCallable
 
-from _taskmq_signatures import signature_of
 from taskmq import INJECTED, ConfigError, Task
+from taskmq.base.introspection.annotations import hints_of
+from taskmq.base.introspection.signatures import signature_of
 from taskmq.integrations.asgi.plan import Plan, PlanBuilder, name_of
 from taskmq.integrations.asgi.providers import Provider, constant
-from taskmq.support.annotations import hints_of
 
 __all__ = ["DependencyGraph"]
 

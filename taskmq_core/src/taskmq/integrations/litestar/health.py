@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from taskmq import App, TransportError
+from taskmq.base.urls import without_passwords
 from taskmq.records import QueueStats
-from taskmq.support.urls import without_passwords
 
 __all__ = ["QueueHealth", "QueueStatus", "health_of"]
 

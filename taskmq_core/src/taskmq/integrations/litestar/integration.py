@@ -9,9 +9,9 @@ from typing import Any
 from litestar import Litestar
 
 from taskmq import App, Task
-from taskmq.injection import marked_parameters
 from taskmq.integrations.asgi.integration import AsgiIntegration
 from taskmq.integrations.asgi.plan import Plan
+from taskmq.tasks.injection import marked_parameters
 
 from .dependencies import DependencyGraph
 from .serialization import Serialization

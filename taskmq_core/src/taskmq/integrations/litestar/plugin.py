@@ -11,7 +11,7 @@ from litestar.plugins import CLIPlugin, InitPluginProtocol
 
 from taskmq import App, ConfigError
 from taskmq.integrations.asgi.trace_headers import CaptureTraceHeaders
-from taskmq.support.to_thread import in_thread
+from taskmq.transport.to_thread import in_thread
 
 from .cli import workers_group
 from .health import QueueHealth, health_of

@@ -12,12 +12,12 @@ import msgspec
 from litestar import Litestar
 from litestar.serialization import default_deserializer, default_serializer
 
-from _taskmq_signatures import annotations_of
 from taskmq import App, ConfigError, Task
+from taskmq.base.introspection.annotations import Unresolved, hints_of
+from taskmq.base.introspection.signatures import annotations_of
 from taskmq.codec import TypeAdapter
-from taskmq.model.argument_conversion import needs_conversion
-from taskmq.model.value_checks import accepts_json
-from taskmq.support.annotations import Unresolved, hints_of
+from taskmq.codec.argument_conversion import needs_conversion
+from taskmq.jobs.value_checks import accepts_json
 
 __all__ = ["Serialization"]
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from sentry_sdk.crons import MonitorStatus, capture_checkin
 
-from taskmq.context import TaskContext
 from taskmq.schedule.rules import Cron, Every, Rule
 from taskmq.scheduler.template import SCHEDULE
 from taskmq.states import JobState
+from taskmq.tasks.context import TaskContext
 
 from .options import active_integration
 

@@ -10,14 +10,14 @@ from functools import partial
 
 import sentry_sdk
 
+from taskmq.admin.masking.output import MaskedEnvelope
 from taskmq.app import App
-from taskmq.envelope import try_load
+from taskmq.base.deadlines import within
+from taskmq.base.introspection.remote_traceback import rebuild_exception
 from taskmq.errors import TaskmqError, WorkerLost
 from taskmq.execution.dedup import is_final
-from taskmq.masking.output import MaskedEnvelope
+from taskmq.jobs.envelope import try_load
 from taskmq.records import Dropped, Failure, JobRecord
-from taskmq.support.deadlines import within
-from taskmq.support.remote_traceback import rebuild_exception
 from taskmq.transport import Ack, DeadLetter, Nack, Settlement, keeps_jobs
 from taskmq.worker.store.fetcher import REJECTION, dropped_record, is_outside_attempts
 

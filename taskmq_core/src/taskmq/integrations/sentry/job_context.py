@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, cast
 
+from taskmq.admin.masking.job_secrets import ARGUMENTS, HOOK_FAILED
+from taskmq.admin.masking.output import MaskedJob
 from taskmq.errors import Interrupted
-from taskmq.masking.job_secrets import ARGUMENTS, HOOK_FAILED
-from taskmq.masking.output import MaskedJob
 
 from .options import sends_arguments
 from .scrubbing import JOBS

@@ -10,19 +10,19 @@ from typing import Any
 import sentry_sdk
 from sentry_sdk.scope import Scope, use_isolation_scope, use_scope
 
-from _taskmq_first_use import SetupLock
 from taskmq import logs
 from taskmq.app import App
-from taskmq.batching import batch_policy_of
+from taskmq.base.first_use import SetupLock
 from taskmq.call import Call
-from taskmq.context import TaskContext
 from taskmq.errors import ControlSignal, WorkerLost
 from taskmq.execution.run_secrets import jobs_of, running_jobs
-from taskmq.middleware import Middleware, Run
 from taskmq.records import Dropped
 from taskmq.scheduler.template import SCHEDULE
 from taskmq.states import JobState
 from taskmq.steps.methods import STEP_TASKS
+from taskmq.tasks.batching import batch_policy_of
+from taskmq.tasks.context import TaskContext
+from taskmq.tasks.middleware import Middleware, Run
 from taskmq.transport import Settlement
 
 from .crons import check_in

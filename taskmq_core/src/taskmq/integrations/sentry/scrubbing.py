@@ -12,8 +12,8 @@ from typing import Any
 
 import sentry_sdk
 
+from taskmq.admin.masking.output import MaskedJob, mask, mask_named
 from taskmq.execution.run_secrets import running_jobs
-from taskmq.masking.output import MaskedJob, mask, mask_named
 
 __all__ = ["JOBS", "NO_VARIABLES", "scrub_client"]
 

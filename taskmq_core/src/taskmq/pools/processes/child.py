@@ -24,8 +24,9 @@ from collections.abc import Sequence
 from types import FrameType
 from typing import NoReturn
 
-from taskmq.clock import boot_time
-from taskmq.context import TaskContext
+from taskmq.base.clock import boot_time
+from taskmq.base.text import counted
+from taskmq.base.threads.supervision import PartFailed, supervising
 from taskmq.errors import ConfigError
 from taskmq.events import Event, JobStarted
 from taskmq.execution.batches import BatchOutcome, executor_class
@@ -33,16 +34,15 @@ from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor, run_one
 from taskmq.execution.unsuitable_tasks import unsuitable_tasks
 from taskmq.hooks import call_hooks, call_start_hooks
-from taskmq.model.deliveries import batch_of
-from taskmq.model.job_logs import LogLine
+from taskmq.jobs.active_job import process_jobs
+from taskmq.jobs.deliveries import batch_of
 from taskmq.pools.base import was_interrupted
 from taskmq.pools.forking import flush_standard_streams, reset_signals_in_forks
 from taskmq.pools.lifespans import Lifespans
-from taskmq.support.active_job import process_jobs
-from taskmq.support.monitoring_agents import flush_agents
-from taskmq.support.supervision import PartFailed, supervising
-from taskmq.support.text import counted
+from taskmq.pools.monitoring_agents import flush_agents
+from taskmq.tasks.context import TaskContext
 from taskmq.transport import Delivery
+from taskmq.transport.documents.job_logs import LogLine
 
 from .child_settings import ChildSettings
 from .control import ANY_DELIVERY, CONTROL, Command

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from taskmq import logs
-from taskmq.client import adoption
 from taskmq.client.runtime import Runtime
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.hooks import WorkerHook, call_start_hooks, hooks_of
+from taskmq.tasks import adoption
 
 from .wire import Hello
 

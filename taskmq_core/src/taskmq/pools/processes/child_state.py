@@ -10,9 +10,9 @@ import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from taskmq.envelope import limits_of, load
 from taskmq.errors import Interrupted, JobCancelled, MalformedEnvelope, UnsupportedVersion
-from taskmq.model.deliveries import BatchDelivery, size_of
+from taskmq.jobs.deliveries import BatchDelivery, size_of
+from taskmq.jobs.envelope import limits_of, load
 from taskmq.transport import Delivery
 
 from .child import TOKEN

@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from operator import itemgetter
 
-from taskmq.clock import boot_time
-from taskmq.model.deliveries import BatchDelivery, jobs_of, size_of
+from taskmq.base.clock import boot_time
+from taskmq.jobs.deliveries import BatchDelivery, jobs_of, size_of
 from taskmq.transport import Delivery
 
 from .child_state import ChildState

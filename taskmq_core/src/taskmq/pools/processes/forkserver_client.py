@@ -16,11 +16,11 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from taskmq.base.threads.bounded_waits import reap
+from taskmq.base.threads.thread_names import FORK_SAFE_THREADS
 from taskmq.errors import ConfigError
+from taskmq.pools.child_programs import module_command, module_environment
 from taskmq.pools.forking import flush_standard_streams
-from taskmq.support.bounded_waits import reap
-from taskmq.support.child_programs import module_command, module_environment
-from taskmq.support.thread_names import FORK_SAFE_THREADS
 
 from .child_settings import ChildSettings, hello_for
 from .forks import forking

@@ -14,11 +14,11 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import Interrupted, JobCancelled
 from taskmq.execution.executor import Executor, Outcome, internal_error_outcome
 from taskmq.hooks import WorkerHook
 from taskmq.pools.base import Done
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery, Settlement
 
 __all__ = ["HookThread"]

@@ -8,9 +8,9 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from taskmq.context import TaskContext, active_context
 from taskmq.errors import SoftTimeLimit
 from taskmq.execution.endings import raise_pending_signal
+from taskmq.tasks.context import TaskContext, active_context
 
 __all__ = ["SoftLimit", "resident_bytes"]
 

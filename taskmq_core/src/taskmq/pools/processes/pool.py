@@ -20,12 +20,12 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextvars import Context, copy_context
 
+from taskmq.base.anonymous_file import anonymous_file
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import ConfigError
 from taskmq.execution.batches import executor_class
 from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.pools.base import Done, Execute, Setting
-from taskmq.support.anonymous_file import anonymous_file
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 
 from .child_settings import ChildSettings

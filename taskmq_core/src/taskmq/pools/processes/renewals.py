@@ -21,7 +21,8 @@ def write_renewal(descriptor: int, last_seq: int, ends_at: float) -> None:
 
 
 def read_renewal(descriptor: int, seq: int) -> float:
-    """The renewed end of a running delivery's lease (`taskmq.clock.boot_time`), if it has one."""
+    """The renewed end of a running delivery's lease (`taskmq.base.clock.boot_time`), if it has
+    one."""
     data = os.pread(descriptor, RECORD.size, 0)
     last_seq, ends_at = RECORD.unpack(data) if data else (0, 0.0)
     return ends_at if seq <= last_seq else -math.inf

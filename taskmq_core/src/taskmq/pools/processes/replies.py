@@ -10,13 +10,13 @@ from collections.abc import Callable
 from functools import partial
 
 from taskmq.client.runtime import Runtime
-from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError, WorkerLost
 from taskmq.events import Event
 from taskmq.execution.batches import BatchOutcome
 from taskmq.execution.executor import Outcome
 from taskmq.execution.interruption import is_at_most_once
-from taskmq.model.deliveries import BatchDelivery, jobs_of
+from taskmq.jobs.deliveries import BatchDelivery, jobs_of
+from taskmq.jobs.envelope import load
 from taskmq.pools.base import Setting
 from taskmq.transport import Ack, Defer, Delivery, Nack, Release
 

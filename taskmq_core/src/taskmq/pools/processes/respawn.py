@@ -8,7 +8,7 @@ import selectors
 import time
 from collections.abc import Callable
 
-from taskmq.clock import real_monotonic
+from taskmq.base.clock import real_monotonic
 from taskmq.errors import ConfigError
 
 from .child_state import Channel, ChildState

@@ -16,9 +16,7 @@ import msgspec
 from taskmq import events
 from taskmq.codec import Payload
 from taskmq.config import Config
-from taskmq.envelope import Sealed, load
-from taskmq.model import progress
-from taskmq.model.job_logs import LogLine
+from taskmq.jobs.envelope import Sealed, load
 from taskmq.records import Failure
 from taskmq.transport import (
     Ack,
@@ -33,6 +31,8 @@ from taskmq.transport import (
     Revoke,
     Settlement,
 )
+from taskmq.transport.documents import progress
+from taskmq.transport.documents.job_logs import LogLine
 
 __all__ = [
     "LENGTH",
@@ -72,7 +72,7 @@ class Work(msgspec.Struct, frozen=True, array_like=True, gc=False):
     seq: int
     delivery: Delivery
     lease_ends_at: float = math.inf
-    """By `taskmq.clock.boot_time`."""
+    """By `taskmq.base.clock.boot_time`."""
     jobs: tuple[Delivery, ...] = ()
     """The jobs of a batch, whose first job is ``delivery``."""
 

@@ -10,7 +10,7 @@ from functools import reduce
 from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
 from taskmq.steps.cursors import is_storable
-from taskmq.support.to_thread import in_job_thread
+from taskmq.transport.to_thread import in_job_thread
 
 __all__ = ["PAGE_SIZE", "Comparison", "Key", "Query", "Row", "SortColumn"]
 

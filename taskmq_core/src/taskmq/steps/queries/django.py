@@ -16,7 +16,7 @@ from django.db.models.query import (
     ValuesListIterable,
 )
 
-from taskmq.support.django_private import loaded_items, row_shape, value_fields
+from taskmq.base.drivers.django_private import loaded_items, row_shape, value_fields
 
 from .base import Comparison, Key, Query, Row, SortColumn
 from .deleted_row import DeletedRow

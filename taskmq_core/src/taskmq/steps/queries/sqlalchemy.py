@@ -15,8 +15,8 @@ from sqlalchemy.sql import Executable, Select, operators, visitors
 from sqlalchemy.sql.elements import Label, UnaryExpression
 from sqlalchemy.sql.functions import Function
 
+from taskmq.base.imports import Library
 from taskmq.errors import StepError
-from taskmq.support.imports import Library
 
 from .base import Comparison, Key, Query, Row, SortColumn
 from .deleted_row import DeletedRow

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from taskmq.envelope import DAY
-from taskmq.model.documents import job_kind
-from taskmq.model.limits import Limit, Unique
+from taskmq.jobs.documents import job_kind
+from taskmq.jobs.envelope import DAY
+from taskmq.jobs.limits import Limit, Unique
 from taskmq.states import JobState
 from taskmq.transport import (
     Ack,

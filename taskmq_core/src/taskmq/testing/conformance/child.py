@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from taskmq.clock import SystemClock
-from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.base.clock import SystemClock
+from taskmq.jobs.envelope import Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Ack, Delivery, Release, Reservation, RetryLater, Settlement, Transport
 
 from .processes import Hold

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import JobFilter, PausedQueue
 from taskmq.states import JobState
 from taskmq.transport import Ack, LeaseStatus, Reservation

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency
 from taskmq.errors import ConfigError, UnknownDependency
+from taskmq.jobs.envelope import Dependency
 from taskmq.records import Readied
 from taskmq.states import JobState
 from taskmq.transport import Ack, Nack, RetryLater, Settled, reroute

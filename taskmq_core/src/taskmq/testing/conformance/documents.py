@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.ids import new_id
+from taskmq.jobs.documents import Document, DocumentChange
+from taskmq.jobs.ids import new_id
 
 from .case import case
 from .checks import equal, holds

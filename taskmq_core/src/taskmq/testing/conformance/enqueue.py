@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from taskmq.envelope import Sealed, seal
 from taskmq.errors import TransportError, UnknownDependency
+from taskmq.jobs.envelope import Sealed, seal
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Ack, Enqueued

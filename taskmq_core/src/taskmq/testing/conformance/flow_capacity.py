@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
-from taskmq.envelope import Sealed
 from taskmq.errors import QueueFull
-from taskmq.model.limits import Capacity, Limit
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.limits import Capacity, Limit
 from taskmq.states import Event, JobState
 from taskmq.transport import Ack, Defer, Enqueued, Release
 

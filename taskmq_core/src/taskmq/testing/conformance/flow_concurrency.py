@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import Held
 from taskmq.states import JobState
 from taskmq.transport import (

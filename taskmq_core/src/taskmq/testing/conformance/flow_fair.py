@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.transport import Ack, Nack, Release
 
 from .case import case

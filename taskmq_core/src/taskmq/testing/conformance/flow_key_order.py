@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from taskmq.envelope import Sealed
-from taskmq.model.limits import Capacity, Fair, Limit, Unique, UniqueUntil
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.limits import Capacity, Fair, Limit, Unique, UniqueUntil
 from taskmq.records import Held, JobFilter
 from taskmq.transport import (
     Ack,

@@ -6,8 +6,8 @@ import threading
 from itertools import product
 from typing import Any
 
-from taskmq.envelope import Sealed
 from taskmq.errors import IdempotencyConflict
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Enqueued

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.records import Dropped
 from taskmq.states import JobState
 from taskmq.transport import Ack, Delivery, Release, Reservation, Settled

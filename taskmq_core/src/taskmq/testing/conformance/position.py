@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.transport import Ack, RetryLater, queue_position
 
 from .case import optional_case

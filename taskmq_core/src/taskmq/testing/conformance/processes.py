@@ -12,7 +12,7 @@ from typing import IO
 
 import msgspec
 
-from taskmq.clock import SystemClock
+from taskmq.base.clock import SystemClock
 from taskmq.transport import Transport
 
 from .checks import BrokenPromise, holds, present

@@ -7,9 +7,9 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from taskmq.envelope import load
-from taskmq.model.deliveries import ON_HOLD
-from taskmq.model.limits import Limit
+from taskmq.jobs.deliveries import ON_HOLD
+from taskmq.jobs.envelope import load
+from taskmq.jobs.limits import Limit
 from taskmq.states import JobState
 from taskmq.transport import Ack, Defer, Delegate, RetryLater, reschedule
 

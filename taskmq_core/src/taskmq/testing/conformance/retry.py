@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency
-from taskmq.model.limits import Fair
+from taskmq.jobs.envelope import Dependency
+from taskmq.jobs.limits import Fair
 from taskmq.records import Failure, JobFilter
 from taskmq.states import Event, JobState
 from taskmq.transport import Ack, Defer, Nack, RetryLater, Settled

@@ -1,12 +1,12 @@
-"""Cases for `taskmq.model.revival`."""
+"""Cases for `taskmq.transport.revival`."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from taskmq.model.revival import revive, unmet
 from taskmq.states import JobState
 from taskmq.transport import Ack, Delegate, Revoke
+from taskmq.transport.revival import revive, unmet
 
 from .case import optional_case
 from .checks import equal

@@ -7,10 +7,10 @@ from typing import Any
 
 import msgspec
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.codec import Payload
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.model.ids import new_id
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
+from taskmq.jobs.ids import new_id
 from taskmq.records import Failure, JobRecord
 from taskmq.states import JobState
 from taskmq.testing.clock import FakeClock

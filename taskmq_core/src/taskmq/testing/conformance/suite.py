@@ -10,7 +10,7 @@ from enum import Enum
 from types import ModuleType
 
 from taskmq.errors import ConfigError
-from taskmq.model.ids import new_id
+from taskmq.jobs.ids import new_id
 from taskmq.transport import Capabilities
 
 from . import (

@@ -7,7 +7,7 @@ import importlib
 from typing import cast
 from urllib.parse import urlsplit
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.errors import ConfigError
 from taskmq.plugins import open_transport
 from taskmq.transport import Transport

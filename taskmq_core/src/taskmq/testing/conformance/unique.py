@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from taskmq.envelope import DAY, Sealed, load
 from taskmq.errors import UnknownDependency
-from taskmq.model.limits import Fair, Limit, Unique
+from taskmq.jobs.envelope import DAY, Sealed, load
+from taskmq.jobs.limits import Fair, Limit, Unique
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Enqueued, Release, RetryLater

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import Any
 
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.records import PausedWorkflow
 from taskmq.states import JobState
 from taskmq.transport import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq.errors import UnknownDependency
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.records import Loss
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Delegate, LeaseStatus, RetryLater, Settled

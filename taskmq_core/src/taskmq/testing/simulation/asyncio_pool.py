@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
 from typing import Any, cast
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.errors import JobCancelled, ReleaseJob
 from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.pools import Setting

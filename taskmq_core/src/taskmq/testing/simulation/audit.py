@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 
 from .job import UNSTARTED, Job
 

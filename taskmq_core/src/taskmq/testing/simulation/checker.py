@@ -6,8 +6,8 @@ import math
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from taskmq.clock import Clock
-from taskmq.model.deliveries import is_lost_in_a_crash
+from taskmq.base.clock import Clock
+from taskmq.jobs.deliveries import is_lost_in_a_crash
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL
 from taskmq.transport import Delivery, Exchange, Reservation, Settlement

@@ -8,10 +8,10 @@ from typing import Any
 from taskmq.app import App
 from taskmq.client.runtime import Runtime
 from taskmq.config import Config, QueueConfig
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.retry import Retry
 from taskmq.pools import Pool, Setting, SoloPool
 from taskmq.records import WorkerRecord
-from taskmq.retry import Retry
 from taskmq.testing.crash import WorkerCrashed
 from taskmq.worker.timing import Timing
 

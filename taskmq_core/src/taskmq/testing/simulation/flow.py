@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.limits import Fair, Limit
 from taskmq.states import TERMINAL, JobState
 
 from .job import Job, Turn

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, RunIf, Sealed
+from taskmq.jobs.envelope import Envelope, RunIf, Sealed
 from taskmq.records import Held, JobRecord
 from taskmq.states import TERMINAL, Event, JobState, next_state
 from taskmq.transport import Delivery, Settlement

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 
 __all__ = ["Journal", "Line"]
 

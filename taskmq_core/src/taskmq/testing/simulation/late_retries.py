@@ -9,12 +9,12 @@ import msgspec
 
 from taskmq.app import App
 from taskmq.config import Config
-from taskmq.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.errors import ConfigError, MessageError
-from taskmq.model.revival import unmet
-from taskmq.model.storage import RECHECK_AFTER
-from taskmq.model.workflow_plans import Plan
+from taskmq.jobs.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.states import JobState
+from taskmq.transport.documents.workflow_plans import Plan
+from taskmq.transport.revival import unmet
+from taskmq.transport.storage import RECHECK_AFTER
 from taskmq.workflow import WorkflowRun
 
 from .job import Job

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Failure
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import (

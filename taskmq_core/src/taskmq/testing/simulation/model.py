@@ -10,9 +10,8 @@ import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from taskmq.envelope import Sealed, fingerprint
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
-from taskmq.model.revival import REVIVABLE
+from taskmq.jobs.envelope import Sealed, fingerprint
 from taskmq.records import Dropped, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import (
@@ -20,6 +19,7 @@ from taskmq.transport import (
     Enqueued,
     LeaseStatus,
 )
+from taskmq.transport.revival import REVIVABLE
 
 from .capacity import CapacityExceeded, to_drop
 from .job import UNSTARTED, Job

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from taskmq.model.limits import Capacity
+from taskmq.jobs.limits import Capacity
 
 __all__ = ["LEASE", "LONGER_THAN_LEASE", "QUEUES", "PoolKind", "Profile", "QueueKind"]
 

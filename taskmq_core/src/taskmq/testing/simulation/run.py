@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.plugins import open_transport
 from taskmq.testing.clock import FakeClock
 from taskmq.testing.conformance.target import resolve

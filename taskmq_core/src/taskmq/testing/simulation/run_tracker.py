@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.transport import Delivery, Settlement
 
 from .findings import Findings

@@ -8,8 +8,6 @@ from contextlib import suppress
 from typing import Any
 
 from taskmq.call import Extension, Replacement
-from taskmq.context import TaskContext, current_task
-from taskmq.envelope import load
 from taskmq.errors import (
     MessageError,
     RejectJob,
@@ -18,7 +16,9 @@ from taskmq.errors import (
     SoftTimeLimit,
     TransportError,
 )
+from taskmq.jobs.envelope import load
 from taskmq.states import JobState
+from taskmq.tasks.context import TaskContext, current_task
 from taskmq.testing.crash import WorkerCrashed
 from taskmq.transport import (
     Ack,

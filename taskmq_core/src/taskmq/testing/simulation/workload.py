@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from taskmq.envelope import AckPolicy, Dependency, Envelope, RunIf, Sealed, seal
-from taskmq.model.limits import Fair, Limit
+from taskmq.jobs.envelope import AckPolicy, Dependency, Envelope, RunIf, Sealed, seal
+from taskmq.jobs.limits import Fair, Limit
 
 from .profile import QUEUES, QueueKind
 

@@ -12,8 +12,8 @@ from typing import TypeVar
 
 import msgspec
 
-from taskmq.envelope import Sealed
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.testing.wrapper import TransportWrapper

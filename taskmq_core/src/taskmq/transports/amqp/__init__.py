@@ -7,7 +7,7 @@ Read `delivery` first (one exchange), then `publisher` and `consumer` (the two s
 
 from __future__ import annotations
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.errors import ConfigError
 from taskmq.plugins import open_transport
 from taskmq.transport import Transport

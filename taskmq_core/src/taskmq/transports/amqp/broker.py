@@ -16,10 +16,10 @@ from urllib.parse import urlsplit
 from amqp import PreconditionFailed
 from kombu.connection import Connection
 
+from taskmq.base.deadlines import left
+from taskmq.base.drivers.amqp_frames import FrameReader
+from taskmq.base.drivers.redis_tls import verified
 from taskmq.errors import ConfigError
-from taskmq.support.amqp_frames import FrameReader
-from taskmq.support.deadlines import left
-from taskmq.support.redis_tls import verified
 from taskmq.transports._poll import POLLIN, new_poll
 
 from .notice import CONTENT_TYPE

@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import SchemaMismatch, TransportError
-from taskmq.model.ids import random_fraction
-from taskmq.support.supervision import SupervisedThread
+from taskmq.jobs.ids import random_fraction
 from taskmq.transports._wakeups import WakeupSocket
 
 from .broker import Broker, Link

@@ -13,11 +13,10 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock, SystemClock
 from taskmq.errors import TransportError
-from taskmq.model.deliveries import MAX_BATCH_BYTES, is_full, total_size
-from taskmq.model.merging import remainder
+from taskmq.jobs.deliveries import MAX_BATCH_BYTES, is_full, total_size
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Readied
 from taskmq.transport import (
     Ack,
@@ -32,6 +31,7 @@ from taskmq.transport import (
     Settlement,
     Transport,
 )
+from taskmq.transport.merged_sources import remainder
 
 from .buffer import Arrival
 from .consumer import Consumer

@@ -9,7 +9,7 @@ import os
 import weakref
 from typing import Protocol
 
-from _taskmq_first_use import once
+from taskmq.base.first_use import once
 
 __all__ = ["Renewable", "watch"]
 

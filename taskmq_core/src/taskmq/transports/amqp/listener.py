@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
-from taskmq.support.bounded_waits import Wakeup
+from taskmq.base.threads.bounded_waits import Wakeup
 from taskmq.transport import Listener
 
 __all__ = ["AmqpListener"]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from taskmq.envelope import Envelope
+from taskmq.jobs.envelope import Envelope
 
 __all__ = ["CONTENT_TYPE", "Notice", "dump", "load", "notice_of"]
 

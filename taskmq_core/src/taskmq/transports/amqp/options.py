@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from taskmq.durations import parse_duration
+from taskmq.base.durations import parse_duration
+from taskmq.base.urls import AMQP_OPTIONS, rename_prefix, without_passwords
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError
-from taskmq.support.urls import AMQP_OPTIONS, rename_prefix, without_passwords
-from taskmq.support.validation import nearest
 
 __all__ = ["GENERIC", "Options", "parse", "without_password"]
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from amqp import spec
 from amqp.serialization import dumps
 
-from taskmq.support.amqp_frames import BODY, FRAME_END, FRAME_START, HEADER, METHOD
+from taskmq.base.drivers.amqp_frames import BODY, FRAME_END, FRAME_START, HEADER, METHOD
 
 from .notice import CONTENT_TYPE
 

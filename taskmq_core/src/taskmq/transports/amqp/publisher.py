@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from typing import Any
 
+from taskmq.base.deadlines import left
+from taskmq.base.threads.group_commit import GroupCommit, own_copy
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.support.deadlines import left
-from taskmq.support.group_commit import GroupCommit, own_copy
 
 from .broker import Broker, Link
 from .errors import translate

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 
 __all__ = ["Sweep"]
 

@@ -8,13 +8,11 @@ import weakref
 from collections.abc import Mapping, Sequence, Set
 from itertools import compress
 
-from taskmq.clock import Clock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock
+from taskmq.base.introspection.overrides import loop_safe
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model.job_states import states_of
-from taskmq.model.shared_submits import SharingWrapper
+from taskmq.jobs.envelope import Sealed
 from taskmq.states import JobState
-from taskmq.support.overrides import loop_safe
 from taskmq.transport import (
     Capabilities,
     Enqueued,
@@ -26,6 +24,8 @@ from taskmq.transport import (
     Transport,
     known_capabilities,
 )
+from taskmq.transport.job_states import states_of
+from taskmq.transport.shared_submits import SharingWrapper
 
 from . import fork
 from .broker import Broker

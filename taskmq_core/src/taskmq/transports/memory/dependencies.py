@@ -9,11 +9,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
-from taskmq.model.revival import REVIVABLE
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Loss
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import MOST_READIED
+from taskmq.transport.revival import REVIVABLE
 
 from .job import Edge, Job
 from .store import Store
@@ -86,14 +86,14 @@ def restore(store: Store, job: Job, now: float) -> None:
 
 
 def unmet(job: Job | None) -> list[str]:
-    """See `taskmq.model.revival.Reviving.unmet`."""
+    """See `taskmq.transport.revival.Reviving.unmet`."""
     if job is None or job.state is JobState.SUCCEEDED:
         return []
     return [job_id for job_id, edge in job.edges.items() if not edge.met or edge.loss is not None]
 
 
 def revive(store: Store, job_id: str, envelope: Sealed | None, now: float) -> bool:
-    """See `taskmq.model.revival.Reviving.revive`."""
+    """See `taskmq.transport.revival.Reviving.revive`."""
     job = store.jobs.get(job_id)
     if job is None or job.state not in REVIVABLE:
         return False

@@ -7,8 +7,8 @@ from functools import partial
 
 import msgspec
 
-from taskmq.envelope import Envelope, Sealed, fingerprint
 from taskmq.errors import IdempotencyConflict, UnknownDependency
+from taskmq.jobs.envelope import Envelope, Sealed, fingerprint
 from taskmq.transport import Enqueued
 from taskmq.transports._capacity import DROPPED, make_room
 from taskmq.transports._fair import FairScheduler, Line

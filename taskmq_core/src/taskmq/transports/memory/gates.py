@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.states import JobState
 from taskmq.transports._gates import Gates, Lane
 

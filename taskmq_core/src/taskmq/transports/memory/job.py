@@ -7,8 +7,8 @@ from typing import TypeVar
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.envelope import AckPolicy, Envelope, RunIf, Sealed
-from taskmq.model.limits import Limit
+from taskmq.jobs.envelope import AckPolicy, Envelope, RunIf, Sealed
+from taskmq.jobs.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord, Loss
 from taskmq.states import Event, JobState
 from taskmq.transport import Delivery, LeaseStatus

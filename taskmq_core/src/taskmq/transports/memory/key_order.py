@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from taskmq.model.limits import Limit, ordered_limit
+from taskmq.jobs.limits import Limit, ordered_limit
 from taskmq.states import TERMINAL, JobState
 
 from .job import Job

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from taskmq.model.rescheduling import stays_due, why_not_movable, with_eta
 from taskmq.transport import MAX_POSITION
+from taskmq.transport.rescheduling import stays_due, why_not_movable, with_eta
 from taskmq.transports._aging import aged_position
 
 from .store import Store

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from taskmq.model.deliveries import is_full, is_lost_in_a_crash
-from taskmq.model.weighted_turns import Turns
+from taskmq.jobs.deliveries import is_full, is_lost_in_a_crash
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
 from taskmq.transports._aging import FEW_QUEUES, LOOKAHEAD, oldest_queues, plan_steps
 from taskmq.transports._fair import FairScheduler, Line, Turn
 from taskmq.transports._gates import Gates, pause_gate
+from taskmq.transports._weighted_queues import Turns
 
 from . import terminal_states
 from .fair import MemoryFairState

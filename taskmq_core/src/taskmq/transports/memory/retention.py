@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 import math
 
-from taskmq.model.storage import RECHECK_AFTER
 from taskmq.states import JobState
+from taskmq.transport.storage import RECHECK_AFTER
 
 from .dependencies import unmet
 from .job import Job

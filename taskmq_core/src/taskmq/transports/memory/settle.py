@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.states import Event, JobState
 from taskmq.transport import (
     Ack,

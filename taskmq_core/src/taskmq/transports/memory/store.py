@@ -9,9 +9,9 @@ from collections.abc import Iterable
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
-from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION, Document, job_kind
-from taskmq.model.limits import concurrency_gate
+from taskmq.jobs.documents import JOB_KIND_PREFIX, JOB_REVISION, Document, job_kind
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.limits import concurrency_gate
 from taskmq.records import PausedQueue, PausedWorkflow, WorkerRecord
 from taskmq.states import TERMINAL, Event, JobState, next_state
 from taskmq.transports._fair import FairScheduler, Line, Turn

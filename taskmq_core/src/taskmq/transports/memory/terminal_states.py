@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Sequence
 
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Failure
 from taskmq.states import TERMINAL, Event, JobState
 

@@ -10,14 +10,11 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from msgspec.structs import replace
 
-from taskmq.clock import Clock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock
 from taskmq.errors import ConfigError
-from taskmq.model.deliveries import is_full
-from taskmq.model.documents import Document, DocumentChange, job_kind
-from taskmq.model.scans import JobScan, ScanPage, page_of
-from taskmq.model.storage import StoragePart, StorageUsage
-from taskmq.model.weighted_turns import Turns
+from taskmq.jobs.deliveries import is_full
+from taskmq.jobs.documents import Document, DocumentChange, job_kind
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -41,7 +38,10 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transport.scans import JobScan, ScanPage, page_of
+from taskmq.transport.storage import StoragePart, StorageUsage
 from taskmq.transports._gates import pause_gate
+from taskmq.transports._weighted_queues import Turns
 
 from . import checkpoints, dependencies, maintenance, terminal_states
 from .enqueue import enqueue
@@ -212,7 +212,7 @@ class MemoryTransport:
 
     @_atomic
     def scan(self, wanted: JobScan) -> ScanPage:
-        """See `taskmq.model.scans`."""
+        """See `taskmq.transport.scans`."""
         older = (
             (job.sequence, maintenance.record_of(self._store, job))
             for job in reversed(self._store.jobs.values())
@@ -428,7 +428,7 @@ class MemoryTransport:
 
     @_atomic
     def storage_usage(self) -> StorageUsage:
-        """See `taskmq.model.storage`."""
+        """See `taskmq.transport.storage`."""
         store = self._store
         counts = {
             "jobs": len(store.jobs),

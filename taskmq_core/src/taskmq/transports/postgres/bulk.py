@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.support.slices import pages_of
+from taskmq.base.slices import pages_of
 from taskmq.transports._sql_constants import SLICE
 
 from .database import Database

@@ -15,8 +15,8 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
+from taskmq.base.drivers.async_bridge import BridgedConnection
 from taskmq.errors import ConfigError, SchemaMismatch, WrongDatabase
-from taskmq.support.async_bridge import BridgedConnection
 from taskmq.transports._caller_connections import driver_connection
 
 from . import schema

@@ -14,7 +14,7 @@ from psycopg.abc import PQGen
 from psycopg.conninfo import make_conninfo
 from psycopg.waiting import wait_select
 
-from taskmq.support.deadlines import left
+from taskmq.base.deadlines import left
 from taskmq.transports._poll import POLLIN, SelectPoll, has_system_poll, new_poll
 
 from .options import Options

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.jobs.documents import Document, DocumentChange
 from taskmq.records import PausedQueue, PausedWorkflow, WorkerRecord
 
 from .database import Database

@@ -20,10 +20,10 @@ import psycopg
 from psycopg.errors import ReadOnlySqlTransaction
 from psycopg.pq import TransactionStatus
 
+from taskmq.base.deadlines import anew, has_deadline, left
 from taskmq.errors import SchemaMismatch, TransportBusy, TransportError, TransportUnavailable
-from taskmq.model.ids import random_fraction
-from taskmq.support.active_job import active_context, retry_in_job
-from taskmq.support.deadlines import anew, has_deadline, left
+from taskmq.jobs.active_job import active_context, retry_in_job
+from taskmq.jobs.ids import random_fraction
 
 from . import fork, schema
 from .connection import NO_ANSWER, Connection, Rows, Values, connect

@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 
-from taskmq.envelope import Sealed
+from taskmq.base.deadlines import anew, left
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
-from taskmq.support.deadlines import anew, left
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
 from taskmq.transports._sql_constants import SLICE

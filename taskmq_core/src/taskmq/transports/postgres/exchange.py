@@ -12,8 +12,8 @@ import msgspec
 import psycopg
 
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Dropped, Failure, Loss, Readied
 from taskmq.transport import (
     Ack,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
 

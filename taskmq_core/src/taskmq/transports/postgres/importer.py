@@ -1,11 +1,12 @@
-"""Store what ``taskmq move`` has read from another store. See `taskmq.model.transfer`."""
+"""Store what ``taskmq move`` has read from another store. See `taskmq.transport.transfer`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.clock import Clock
-from taskmq.model.transfer import (
+from taskmq.base.clock import Clock
+from taskmq.states import JobState
+from taskmq.transport.transfer import (
     ON_HOLD,
     Deadlines,
     EdgeSnapshot,
@@ -13,7 +14,6 @@ from taskmq.model.transfer import (
     KeySnapshot,
     RateSnapshot,
 )
-from taskmq.states import JobState
 from taskmq.transports._files import load_blocks
 from taskmq.transports._sql_constants import CONSTANTS, DEAD, DELAYED, FINISHED, RUNNING, WAITING
 from taskmq.transports._suspension import SUSPENDED
@@ -37,7 +37,7 @@ PHASES = {
 
 
 class PostgresImporter:
-    """A `taskmq.model.transfer.Importer`."""
+    """A `taskmq.transport.transfer.Importer`."""
 
     allows_nul = False
 

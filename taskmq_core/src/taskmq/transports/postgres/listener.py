@@ -18,8 +18,8 @@ from collections.abc import Callable, Sequence
 import msgspec
 import psycopg
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import TransportError
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Exchange, Reservation, WorkerQueues
 from taskmq.transports._poll import POLLIN, new_poll
 from taskmq.transports._sql_constants import MAX_STANDBY_QUEUES

@@ -1,4 +1,4 @@
-"""Store, read and watch jobs on an event loop; see `taskmq.model.loop_io`."""
+"""Store, read and watch jobs on an event loop; see `taskmq.transport.loop_io`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from taskmq.envelope import Sealed
-from taskmq.model.loop_io import LoopIO, OnChange
-from taskmq.model.server_clock import ServerClock
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobRecord
 from taskmq.transport import Enqueued
+from taskmq.transport.loop_io import LoopIO, OnChange
+from taskmq.transport.server_clock import ServerClock
 from taskmq.transports._shared_fields import all_plain
 from taskmq.transports._sql_records import held_in_order
 

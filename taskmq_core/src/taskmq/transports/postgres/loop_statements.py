@@ -19,9 +19,9 @@ from psycopg.adapt import PyFormat, Transformer
 from psycopg.errors import error_from_result
 from psycopg.pq.abc import PGconn, PGresult
 
+from taskmq.base.deadlines import within
 from taskmq.errors import TransportUnavailable
-from taskmq.support.deadlines import within
-from taskmq.support.to_thread import in_thread
+from taskmq.transport.to_thread import in_thread
 
 from .connection import NO_ANSWER, Connection, Rows
 from .database import Database

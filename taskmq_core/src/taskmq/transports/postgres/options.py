@@ -12,11 +12,11 @@ import psycopg
 from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from taskmq.durations import parse_duration
+from taskmq.base.durations import parse_duration
+from taskmq.base.urls import rename_prefix, without_passwords
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError
-from taskmq.support.credentials import Credentials, credentials_for
-from taskmq.support.urls import rename_prefix, without_passwords
-from taskmq.support.validation import nearest
+from taskmq.transports._credentials import Credentials, credentials_for
 
 __all__ = ["Options", "parse"]
 

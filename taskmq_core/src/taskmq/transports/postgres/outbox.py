@@ -12,8 +12,14 @@ from contextlib import contextmanager
 from typing import Any
 
 from taskmq.errors import SchemaMismatch
-from taskmq.model.ids import new_id
-from taskmq.model.outbox_table import POSTGRES_TIME, WAITING, CommitListener, NewRow, OutboxTable
+from taskmq.jobs.ids import new_id
+from taskmq.transport.outbox_table import (
+    POSTGRES_TIME,
+    WAITING,
+    CommitListener,
+    NewRow,
+    OutboxTable,
+)
 from taskmq.transports._sql_constants import CONSTANTS
 
 from . import control

@@ -11,12 +11,12 @@ from collections.abc import Callable
 import psycopg
 from psycopg.pq import TransactionStatus
 
+from taskmq.base.deadlines import left
+from taskmq.base.threads.bounded_waits import Wakeup
+from taskmq.base.threads.supervision import SupervisedThread
+from taskmq.base.threads.thread_names import IDLE_CONNECTIONS_THREAD
 from taskmq.errors import TransportBusy, TransportUnavailable
-from taskmq.model.ids import random_fraction
-from taskmq.support.bounded_waits import Wakeup
-from taskmq.support.deadlines import left
-from taskmq.support.supervision import SupervisedThread
-from taskmq.support.thread_names import IDLE_CONNECTIONS_THREAD
+from taskmq.jobs.ids import random_fraction
 
 from .connection import Connection
 from .errors import is_out_of_connections

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from taskmq.model.rescheduling import with_eta
 from taskmq.transport import MAX_POSITION
+from taskmq.transport.rescheduling import with_eta
 from taskmq.transports._aging import aged_position
 from taskmq.transports._files import load_blocks
 

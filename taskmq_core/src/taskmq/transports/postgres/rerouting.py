@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.transports._files import load_blocks
 
 from .database import Database

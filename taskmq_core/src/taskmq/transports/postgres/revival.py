@@ -1,12 +1,12 @@
-"""Replay dead letters and revive other lost jobs. See `taskmq.model.revival`."""
+"""Replay dead letters and revive other lost jobs. See `taskmq.transport.revival`."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
-from taskmq.envelope import Sealed
 from taskmq.errors import SchemaMismatch
+from taskmq.jobs.envelope import Sealed
 
 from .bulk import admin_timeout
 from .database import Database
@@ -18,7 +18,7 @@ UNMET = "SELECT * FROM taskmq.unmet(%s::text[])"
 
 
 def unmet(database: Database, job_ids: Sequence[str]) -> list[list[str]] | None:
-    """See `taskmq.model.revival.Reviving.unmet`. ``None`` until the schema is migrated."""
+    """See `taskmq.transport.revival.Reviving.unmet`. ``None`` until the schema is migrated."""
     try:
         rows = database.call(UNMET, (texts(job_ids),), call_timeout=admin_timeout(database))
     except SchemaMismatch:

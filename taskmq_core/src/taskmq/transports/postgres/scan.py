@@ -1,9 +1,9 @@
-"""Search jobs newest first. See `taskmq.model.scans`."""
+"""Search jobs newest first. See `taskmq.transport.scans`."""
 
 from __future__ import annotations
 
-from taskmq.model.scans import WINDOW, JobScan, QueueStatus, ScanPage, page_of
 from taskmq.states import JobState
+from taskmq.transport.scans import WINDOW, JobScan, QueueStatus, ScanPage, page_of
 from taskmq.transports._sql_constants import DEAD, DELAYED, HELD, READY, WAITING
 
 from .database import Database

@@ -18,8 +18,8 @@ from typing import Any
 import psycopg
 from psycopg import sql
 
+from taskmq.base.package_data import read_text
 from taskmq.errors import SchemaMismatch
-from taskmq.support.package_data import read_text
 from taskmq.transports._sql_constants import substitute
 
 from .connection import connect

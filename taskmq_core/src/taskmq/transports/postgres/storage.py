@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from taskmq.model.storage import StoragePart, StorageUsage
+from taskmq.transport.storage import StoragePart, StorageUsage
 
 from .database import Database
 

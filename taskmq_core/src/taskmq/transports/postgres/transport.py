@@ -8,14 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock, SystemClock
+from taskmq.base.introspection.overrides import loop_safe
+from taskmq.base.threads.group_commit import MAX_IN_FLIGHT
 from taskmq.errors import TransportUnavailable
-from taskmq.model.documents import JOB_REVISION, Document, DocumentChange, job_kind
-from taskmq.model.loop_io import HasLoopIO, LoopIO
-from taskmq.model.server_clock import ServerClock
-from taskmq.model.shared_submits import SharedSubmits
-from taskmq.model.storage import StorageUsage
+from taskmq.jobs.documents import JOB_REVISION, Document, DocumentChange, job_kind
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import (
     Dropped,
     JobFilter,
@@ -27,8 +25,6 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
-from taskmq.support.group_commit import MAX_IN_FLIGHT
-from taskmq.support.overrides import loop_safe
 from taskmq.transport import (
     Capabilities,
     Delivery,
@@ -41,6 +37,10 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transport.loop_io import HasLoopIO, LoopIO
+from taskmq.transport.server_clock import ServerClock
+from taskmq.transport.shared_submits import SharedSubmits
+from taskmq.transport.storage import StorageUsage
 
 from . import bulk, control, query, rerouting, revival, storage
 from .database import Database
@@ -56,8 +56,8 @@ from .schema import migrate_schema
 from .wire import array, texts
 
 if TYPE_CHECKING:
-    from taskmq.model.scans import JobScan, ScanPage
-    from taskmq.model.transfer import Importer
+    from taskmq.transport.scans import JobScan, ScanPage
+    from taskmq.transport.transfer import Importer
 
     from .caller import CallersConnection
 
@@ -254,11 +254,11 @@ class PostgresTransport(HasLoopIO):
         return self._server_clock.records(query.find(self.database, filter))
 
     def scan(self, wanted: JobScan) -> ScanPage:
-        """See `taskmq.model.scans`."""
+        """See `taskmq.transport.scans`."""
         return self._server_clock.scan(wanted, partial(scan, self.database))
 
     def importer(self) -> Importer:
-        """See `taskmq.model.transfer`."""
+        """See `taskmq.transport.transfer`."""
         from .importer import PostgresImporter  # imported lazily: only a move needs it
 
         return PostgresImporter(self.database, self._clock)
@@ -299,11 +299,11 @@ class PostgresTransport(HasLoopIO):
         return revival.reopen_jobs(self.database, "replay", job_ids, envelopes, self._now)
 
     def unmet(self, job_ids: Sequence[str]) -> list[list[str]] | None:
-        """See `taskmq.model.revival`."""
+        """See `taskmq.transport.revival`."""
         return revival.unmet(self.database, job_ids)
 
     def revive(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
-        """See `taskmq.model.revival`."""
+        """See `taskmq.transport.revival`."""
         envelopes = self._server_clock.replacements(envelopes)
         return revival.reopen_jobs(self.database, "revive", job_ids, envelopes, self._now)
 
@@ -396,7 +396,7 @@ class PostgresTransport(HasLoopIO):
         return MaintenanceReport(**report)
 
     def storage_usage(self) -> StorageUsage:
-        """See `taskmq.model.storage`."""
+        """See `taskmq.transport.storage`."""
         return storage.storage_usage(self.database)
 
     def migrate_schema(self, *, check_only: bool = False) -> tuple[int | None, int, list[str]]:

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from taskmq.envelope import Envelope, Sealed, fingerprint
+from taskmq.jobs.envelope import Envelope, Sealed, fingerprint
 from taskmq.transports._shared_fields import is_unconstrained
 from taskmq.transports._unique import ID_PREFIX, after_id, deadline_text, entry_name
 

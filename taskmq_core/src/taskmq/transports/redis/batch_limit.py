@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
+from taskmq.jobs.envelope import Sealed
 
 __all__ = ["check_batch_size"]
 

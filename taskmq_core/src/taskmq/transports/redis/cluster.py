@@ -11,7 +11,7 @@ from redis.cluster import RedisCluster
 from redis.connection import ConnectionPool
 from redis.exceptions import ClusterDownError, MovedError, ResponseError
 
-from taskmq.support.deadlines import left, within
+from taskmq.base.deadlines import left, within
 
 from .connections import new_pool
 from .errors import FAILURES

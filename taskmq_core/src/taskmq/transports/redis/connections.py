@@ -1,7 +1,7 @@
 """redis-py connection pools whose connections respect the caller's deadline.
 
 redis-py fixes a connection's timeouts when it is created. A call to the store has one deadline for
-all its steps (`taskmq.support.deadlines`), so these subclasses shorten the timeout of each step.
+all its steps (`taskmq.base.deadlines`), so these subclasses shorten the timeout of each step.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from redis.sentinel import (
     SentinelManagedSSLConnection,
 )
 
-from taskmq.support.credentials import Credentials, credentials_for
-from taskmq.support.deadlines import left, within
-from taskmq.support.redis_tls import tls_arguments, verified
+from taskmq.base.deadlines import left, within
+from taskmq.base.drivers.redis_tls import tls_arguments, verified
+from taskmq.transports._credentials import Credentials, credentials_for
 
 from .demotion import FollowsPrimary
 from .options import Address, Options

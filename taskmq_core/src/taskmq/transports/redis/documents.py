@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from taskmq.model.documents import JOB_REVISION, Document, DocumentChange, job_kind
+from taskmq.jobs.documents import JOB_REVISION, Document, DocumentChange, job_kind
 from taskmq.transport import Delivery
 
 from .server import Server

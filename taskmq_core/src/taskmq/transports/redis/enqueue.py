@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
 

@@ -1,4 +1,4 @@
-"""Store what ``taskmq move`` has read from another store. See `taskmq.model.transfer`."""
+"""Store what ``taskmq move`` has read from another store. See `taskmq.transport.transfer`."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.clock import Clock
-from taskmq.model.documents import JOB_REVISION, job_kind
-from taskmq.model.transfer import (
+from taskmq.base.clock import Clock
+from taskmq.jobs.documents import JOB_REVISION, job_kind
+from taskmq.transport.transfer import (
     ON_HOLD,
     Deadlines,
     EdgeSnapshot,
@@ -49,7 +49,7 @@ class ImportedJob(Stored, omit_defaults=True, gc=False, kw_only=True):
 
 
 class RedisImporter:
-    """A `taskmq.model.transfer.Importer`. Each call is one run of ``move_in.lua``."""
+    """A `taskmq.transport.transfer.Importer`. Each call is one run of ``move_in.lua``."""
 
     allows_nul = True
 

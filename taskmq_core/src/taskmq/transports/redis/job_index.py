@@ -59,7 +59,7 @@ class JobIndex(ABC):
 
     @abstractmethod
     def unmet(self, ids: Sequence[str]) -> list[list[str]]:
-        """See `taskmq.model.revival.Reviving.unmet`."""
+        """See `taskmq.transport.revival.Reviving.unmet`."""
 
     def summaries(self, members: Sequence[bytes]) -> list[JobSummary]:
         """The jobs of these members that still exist, with their whole size."""

@@ -15,7 +15,7 @@ import redis
 from redis.client import PubSub
 from redis.exceptions import ResponseError
 
-from taskmq.support.deadlines import within
+from taskmq.base.deadlines import within
 
 from .connections import DeadlineConnection, checkout, new_pool
 from .options import Options

@@ -23,10 +23,10 @@ from typing import Any, cast
 import msgspec
 from redis.client import PubSub
 
+from taskmq.base.deadlines import left, within
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.records import JobRecord
-from taskmq.support.deadlines import left, within
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transports._tokens import TokenListener
 
 from . import demotion

@@ -1,4 +1,4 @@
-"""Store, read and watch jobs on an event loop; see `taskmq.model.loop_io`."""
+"""Store, read and watch jobs on an event loop; see `taskmq.transport.loop_io`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import filterfalse
 
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
-from taskmq.model.loop_io import LoopIO, OnChange
-from taskmq.model.server_clock import ServerClock
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import JobRecord
 from taskmq.transport import Enqueued
+from taskmq.transport.loop_io import LoopIO, OnChange
+from taskmq.transport.server_clock import ServerClock
 from taskmq.transports._shared_fields import all_plain
 
 from .enqueue import TURNS, general_command, plain_command

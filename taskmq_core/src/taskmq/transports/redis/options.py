@@ -8,17 +8,17 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from taskmq.durations import parse_duration
-from taskmq.errors import ConfigError
-from taskmq.support.redis_tls import sentinel_arguments, tls_value
-from taskmq.support.urls import (
+from taskmq.base.drivers.redis_tls import sentinel_arguments, tls_value
+from taskmq.base.durations import parse_duration
+from taskmq.base.urls import (
     NEXT_NODE,
     REDIS_OPTIONS,
     REDIS_TLS_OPTIONS,
     rename_prefix,
     without_passwords,
 )
-from taskmq.support.validation import nearest
+from taskmq.base.validation import nearest
+from taskmq.errors import ConfigError
 
 __all__ = [
     "SCHEMES",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from taskmq.envelope import Envelope, Sealed
+from taskmq.jobs.envelope import Envelope, Sealed
 from taskmq.transports._shared_fields import is_unconstrained
 
 from .wire import encode, fields_of, raw_bytes

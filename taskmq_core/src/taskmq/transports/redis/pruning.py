@@ -11,9 +11,9 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from taskmq.model.storage import RECHECK_AFTER, UNFINISHED_OR_DEAD
+from taskmq.base.slices import pages_of
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
+from taskmq.transport.storage import RECHECK_AFTER, UNFINISHED_OR_DEAD
 
 from .job_index import JobIndex, JobSummary
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
+from taskmq.base.slices import pages_of
 from taskmq.records import JobFilter, JobRecord, PausedQueue, PausedWorkflow, QueueStats
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
 from taskmq.transport import Delivery, LeaseStatus
 
 from .server import Server
@@ -29,7 +29,7 @@ def get(server: Server, job_ids: Sequence[str]) -> list[JobRecord | None]:
 
 
 def unmet(server: Server, job_ids: Sequence[str]) -> list[list[str]]:
-    """See `taskmq.model.revival.Reviving.unmet`."""
+    """See `taskmq.transport.revival.Reviving.unmet`."""
     replies = (server.run("unmet", {"ids": page}) for page in pages_of(job_ids, SEARCH_BATCH))
     return [ids for reply in replies for ids in _decode_unmet(reply)]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from taskmq.errors import ConfigError
-from taskmq.model.deliveries import ON_HOLD
-from taskmq.model.rescheduling import with_eta
+from taskmq.jobs.deliveries import ON_HOLD
 from taskmq.transport import MAX_POSITION
+from taskmq.transport.rescheduling import with_eta
 from taskmq.transports._aging import aged_position
 
 from .server import Server

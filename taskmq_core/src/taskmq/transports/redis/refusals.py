@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.envelope import Sealed
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued
 
 __all__ = ["answers_of", "refusal"]

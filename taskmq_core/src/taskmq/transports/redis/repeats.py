@@ -12,9 +12,9 @@ from contextlib import suppress
 from itertools import compress
 from operator import not_
 
-from taskmq.envelope import Sealed
+from taskmq.base.threads.group_commit import MAX_GROUP
 from taskmq.errors import IdempotencyConflict, QueueFull, StoreFull, UnknownDependency
-from taskmq.support.group_commit import MAX_GROUP
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued
 
 from . import receipts

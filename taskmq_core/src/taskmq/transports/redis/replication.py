@@ -13,8 +13,8 @@ from typing import Any, Protocol
 
 import redis
 
-from taskmq.support.deadlines import left
-from taskmq.support.warn_once import warn_once
+from taskmq.base.deadlines import left
+from taskmq.base.warn_once import warn_once
 
 from .demotion import FollowsPrimary
 from .errors import ReplicationError, SupersededError, is_temporary

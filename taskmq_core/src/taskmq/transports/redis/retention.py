@@ -1,7 +1,7 @@
 """Delete finished jobs early when Redis is short of memory.
 
 Jobs go in the order in which their ``result_ttl`` would end, and only those that
-`taskmq.model.storage` calls disposable.
+`taskmq.transport.storage` calls disposable.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from statistics import fmean
 
 from taskmq.errors import StoreFull
-from taskmq.model.storage import DISPOSABLE
+from taskmq.transport.storage import DISPOSABLE
 
 from .job_index import JobIndex, JobSummary
 from .pruning import Survey

@@ -1,4 +1,4 @@
-"""Search jobs newest first. See `taskmq.model.scans`."""
+"""Search jobs newest first. See `taskmq.transport.scans`."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from operator import itemgetter
 
 import msgspec
 
-from taskmq.model.scans import WINDOW, JobScan, ScanPage, page_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
+from taskmq.transport.scans import WINDOW, JobScan, ScanPage, page_of
 
 from .query import Placed, ids_in, look_up, placed, queue_names, search_among
 from .server import Server

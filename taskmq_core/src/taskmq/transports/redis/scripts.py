@@ -10,11 +10,11 @@ import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from taskmq.model.deliveries import ON_HOLD
-from taskmq.model.storage import RECHECK_AFTER
+from taskmq.base.package_data import read_text
+from taskmq.jobs.deliveries import ON_HOLD
 from taskmq.states import TERMINAL, TRANSITIONS, JobState
-from taskmq.support.package_data import read_text
 from taskmq.transport import MOST_READIED
+from taskmq.transport.storage import RECHECK_AFTER
 from taskmq.transports._unique import CHECK_INTERVAL, ID_PREFIX, KEY_PREFIX
 
 from .lua_files import PATHS

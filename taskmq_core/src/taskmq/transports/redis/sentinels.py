@@ -22,8 +22,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import MasterNotFoundError
 
-from taskmq.support.deadlines import left
-from taskmq.support.redis_tls import verified
+from taskmq.base.deadlines import left
+from taskmq.base.drivers.redis_tls import verified
 
 from .errors import FAILURES
 from .login_errors import explain

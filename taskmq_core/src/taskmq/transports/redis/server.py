@@ -16,8 +16,8 @@ from msgspec.msgpack import encode
 from redis.client import PubSub
 from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
 
+from taskmq.base.deadlines import anew, left, within
 from taskmq.errors import SchemaMismatch, StoreFull, TransportError, TransportUnavailable
-from taskmq.support.deadlines import anew, left, within
 
 from .connections import DeadlineConnection
 from .demotion import refusal_count

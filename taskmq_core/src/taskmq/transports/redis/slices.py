@@ -19,9 +19,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from taskmq.envelope import Sealed
+from taskmq.base import deadlines
 from taskmq.errors import TransportError, TransportUnavailable, UnknownDependency
-from taskmq.support import deadlines
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import MAX_BATCH_BYTES, Enqueued
 from taskmq.transports._staged_batches import has_conflicting_keys
 

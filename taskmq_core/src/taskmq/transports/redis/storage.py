@@ -5,8 +5,8 @@ from __future__ import annotations
 from statistics import fmean
 
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
-from taskmq.model.storage import OTHER_KEYS, Fullness, StoragePart, StorageUsage
 from taskmq.states import TERMINAL, JobState
+from taskmq.transport.storage import OTHER_KEYS, Fullness, StoragePart, StorageUsage
 
 from .job_index import JobIndex, JobSummary
 from .memory_info import MemoryInfo

@@ -9,14 +9,14 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.envelope import load
 from taskmq.errors import MessageError
+from taskmq.jobs.envelope import load
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import MAX_BATCH_BYTES
 from taskmq.transports._unique import entry_name
 
-from .inbound import InboundStore, wrapped_message
+from .lists.inbound import InboundStore, wrapped_message
 from .wire import Arguments, raw_bytes
 
 __all__ = ["copy_jobs", "is_same_store", "remove_jobs"]

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock, SystemClock
+from taskmq.base.introspection.overrides import loop_safe
+from taskmq.base.slices import in_slices, pages_of
+from taskmq.base.threads.group_commit import MAX_IN_FLIGHT
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.model.documents import Document, DocumentChange, has_future_jobs
-from taskmq.model.loop_io import HasLoopIO, LoopIO
-from taskmq.model.server_clock import ServerClock
-from taskmq.model.shared_submits import SharedSubmits
+from taskmq.jobs.documents import Document, DocumentChange, has_future_jobs
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import (
     WORKER_MEMORY,
     Dropped,
@@ -32,9 +32,6 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
-from taskmq.support.group_commit import MAX_IN_FLIGHT
-from taskmq.support.overrides import loop_safe
-from taskmq.support.slices import in_slices, pages_of
 from taskmq.transport import (
     Capabilities,
     Delivery,
@@ -48,6 +45,9 @@ from taskmq.transport import (
     Settlement,
     WorkerQueues,
 )
+from taskmq.transport.loop_io import HasLoopIO, LoopIO
+from taskmq.transport.server_clock import ServerClock
+from taskmq.transport.shared_submits import SharedSubmits
 
 from . import documents, query
 from .enqueue import enqueue
@@ -60,9 +60,9 @@ from .exchange import (
     settlement_of,
 )
 from .job_index import ScriptedJobIndex
-from .list_watcher import ListWatcher, WorkerWatchers
 from .listener import Hub
-from .lists import Watch
+from .lists.keys import Watch
+from .lists.watcher import ListWatcher, WorkerWatchers
 from .options import Options, parse
 from .pruning import Pruning
 from .queue_order import position, reschedule
@@ -73,9 +73,9 @@ from .slices import apply_slices
 from .wire import Arguments, encode, encode_record, replacement_of, run_of
 
 if TYPE_CHECKING:
-    from taskmq.model.scans import JobScan, ScanPage
-    from taskmq.model.storage import StorageUsage
-    from taskmq.model.transfer import Importer
+    from taskmq.transport.scans import JobScan, ScanPage
+    from taskmq.transport.storage import StorageUsage
+    from taskmq.transport.transfer import Importer
 
     from .job_index import JobIndex
     from .retention import Retention
@@ -369,14 +369,14 @@ class RedisTransport(HasLoopIO):
         return query.find(self._server, filter)
 
     def scan(self, wanted: JobScan) -> ScanPage:
-        """See `taskmq.model.scans`."""
+        """See `taskmq.transport.scans`."""
         return self.server_clock.scan(wanted, self._scan)
 
     def _scan(self, wanted: JobScan) -> ScanPage:
         return scan(self._server, wanted)
 
     def importer(self) -> Importer:
-        """See `taskmq.model.transfer`. Connects, to detect the mode."""
+        """See `taskmq.transport.transfer`. Connects, to detect the mode."""
         from .importer import RedisImporter  # imported lazily: only a move needs them
         from .watch.importer import WatchImporter
 
@@ -384,7 +384,7 @@ class RedisTransport(HasLoopIO):
 
     @contextmanager
     def without_eviction(self) -> Iterator[None]:
-        """See `taskmq.model.transfer.Evicting`."""
+        """See `taskmq.transport.transfer.Evicting`."""
         make_room, self._server.make_room = self._server.make_room, lambda size: False
         try:
             yield
@@ -477,12 +477,12 @@ class RedisTransport(HasLoopIO):
         return self._reopen("replay", job_ids, envelopes)
 
     def unmet(self, job_ids: Sequence[str]) -> list[list[str]]:
-        """See `taskmq.model.revival`."""
+        """See `taskmq.transport.revival`."""
         return query.unmet(self._server, list(job_ids))
 
     @replicated
     def revive(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
-        """See `taskmq.model.revival`."""
+        """See `taskmq.transport.revival`."""
         return self._revive(job_ids, self.server_clock.replacements(envelopes))
 
     def _revive(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
@@ -594,7 +594,7 @@ class RedisTransport(HasLoopIO):
         return self._server.memory_limit
 
     def storage_usage(self) -> StorageUsage:
-        """See `taskmq.model.storage`."""
+        """See `taskmq.transport.storage`."""
         from .storage import storage_usage  # imported lazily: workers never measure
 
         return storage_usage(self._job_index())

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.envelope import DAY, Envelope, Sealed, fingerprint
-from taskmq.model.limits import Limit
+from taskmq.jobs.envelope import DAY, Envelope, Sealed, fingerprint
+from taskmq.jobs.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord, WorkerRecord
 from taskmq.states import JobState
 from taskmq.transports._fair import UNIT

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from taskmq.base.drivers.async_bridge import BridgedConnection
 from taskmq.errors import ConfigError, WrongDatabase
-from taskmq.support.async_bridge import BridgedConnection
 from taskmq.transports._caller_connections import driver_connection
 
 from .errors import translate

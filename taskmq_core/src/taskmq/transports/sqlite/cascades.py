@@ -14,8 +14,8 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
-from taskmq.clock import Clock
-from taskmq.support.slices import pages_of
+from taskmq.base.clock import Clock
+from taskmq.base.slices import pages_of
 
 from . import dependencies
 from .database import Database

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from sqlite3 import Connection
 
-from taskmq.model.documents import JOB_REVISION, job_kind
+from taskmq.jobs.documents import JOB_REVISION, job_kind
 from taskmq.transport import Delivery, LeaseStatus
 
 from .statements import CHECKPOINTS as SQL

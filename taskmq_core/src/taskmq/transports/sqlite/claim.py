@@ -10,11 +10,11 @@ from operator import itemgetter
 from typing import Any
 
 from taskmq.codec import Payload
-from taskmq.envelope import try_load
-from taskmq.model.weighted_turns import Turns
+from taskmq.jobs.envelope import try_load
 from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
 from taskmq.transports._aging import FEW_QUEUES, LOOKAHEAD, oldest_queues, plan_steps
 from taskmq.transports._gates import Gates, pause_gate
+from taskmq.transports._weighted_queues import Turns
 
 from . import dependencies, fair, patterns
 from .gates import limits_of, open_gates, order_gate_of, pass_gates

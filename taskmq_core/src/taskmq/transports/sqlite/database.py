@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from _taskmq_first_use import SetupLock
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.first_use import SetupLock
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable
 
 from . import fork, schema

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from taskmq.envelope import Envelope, RunIf
 from taskmq.errors import UnknownDependency
+from taskmq.jobs.envelope import Envelope, RunIf
 from taskmq.records import Failure, Loss
 from taskmq.states import TERMINAL, JobState
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Sequence
 from sqlite3 import Connection
 
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.jobs.documents import Document, DocumentChange
 
 from .statements import DOCUMENTS as SQL
 

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple, cast
 
 import msgspec
 
-from taskmq.envelope import Envelope, Sealed, fingerprint
 from taskmq.errors import IdempotencyConflict
-from taskmq.model.ids import random_bits
+from taskmq.jobs.envelope import Envelope, Sealed, fingerprint
+from taskmq.jobs.ids import random_bits
 from taskmq.transport import Enqueued
 from taskmq.transports._capacity import make_room
 from taskmq.transports._shared_fields import all_plain, is_unconstrained

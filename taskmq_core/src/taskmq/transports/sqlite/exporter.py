@@ -1,4 +1,4 @@
-"""Read a whole SQLite store for ``taskmq move``. See `taskmq.model.transfer`."""
+"""Read a whole SQLite store for ``taskmq move``. See `taskmq.transport.transfer`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from taskmq.model.documents import Document, job_kind
-from taskmq.model.limits import ordered_limit
-from taskmq.model.transfer import (
+from taskmq.jobs.documents import Document, job_kind
+from taskmq.jobs.limits import ordered_limit
+from taskmq.records import JobRecord
+from taskmq.transport.transfer import (
     EdgeSnapshot,
     JobSnapshot,
     KeySnapshot,
@@ -19,7 +20,6 @@ from taskmq.model.transfer import (
     RateSnapshot,
     TurnSnapshot,
 )
-from taskmq.records import JobRecord
 from taskmq.transports._files import load_blocks
 from taskmq.transports._staged_batches import BATCHES, SLICES, is_committed
 
@@ -41,7 +41,7 @@ BYTES_PER_EDGE = 200
 
 
 class SqliteExporter:
-    """A `taskmq.model.transfer.Exporter`. Each slice is one short read transaction."""
+    """A `taskmq.transport.transfer.Exporter`. Each slice is one short read transaction."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

@@ -6,7 +6,7 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable
 
-from taskmq.envelope import Envelope
+from taskmq.jobs.envelope import Envelope
 from taskmq.transports._fair import FairScheduler, Line, Turn
 
 from .rows import json_of_numbers

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from taskmq.envelope import Envelope
-from taskmq.model.limits import Limit, concurrency_gate
+from taskmq.jobs.envelope import Envelope
+from taskmq.jobs.limits import Limit, concurrency_gate
 from taskmq.transports._gates import Gates, Lane
 
 from .key_order import prepare, waits_for

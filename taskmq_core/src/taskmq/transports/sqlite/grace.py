@@ -1,4 +1,4 @@
-"""Postpone the leases that may have ended during an outage. See `taskmq.model.lease_grace`."""
+"""Postpone the leases that may have ended during an outage. See `taskmq.transport.lease_grace`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from sqlite3 import Connection
 
 import msgspec
 
-from taskmq.model import lease_grace
 from taskmq.records import WorkerRecord
+from taskmq.transport import lease_grace
 
 from .statements import REGISTRY, RESERVE
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from taskmq.model.limits import Limit
+from taskmq.jobs.limits import Limit
 from taskmq.transports._files import load_blocks
 
 __all__ = ["exported_position", "last", "prepare", "rebuild", "waits_for"]
@@ -52,7 +52,7 @@ def last(connection: sqlite3.Connection, limit: Limit) -> str | None:
 
 
 def exported_position(connection: sqlite3.Connection, job_id: str) -> int | None:
-    """See `taskmq.model.transfer.JobSnapshot.order_position`."""
+    """See `taskmq.transport.transfer.JobSnapshot.order_position`."""
     row = connection.execute(SQL["position"], (job_id,)).fetchone()
     return None if row is None else int(row[0]) - EXPORT_OFFSET
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
-from taskmq.envelope import Envelope, Sealed
-from taskmq.model.repeated_calls import may_reuse_id
+from taskmq.jobs.envelope import Envelope, Sealed
 from taskmq.records import WORKER_MEMORY, MaintenanceReport
+from taskmq.transport.repeated_calls import may_reuse_id
 
 from . import dependencies, keys, query, retention
 from .gates import Departure, refill

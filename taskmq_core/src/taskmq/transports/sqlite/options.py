@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote
 
-from taskmq.durations import parse_duration
+from taskmq.base.durations import parse_duration
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError
-from taskmq.support.validation import nearest
 
 __all__ = ["Options", "parse"]
 

@@ -14,8 +14,8 @@ from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Any
 
-from taskmq.model.outbox_table import WAITING, CommitListener, NewRow, OutboxTable
-from taskmq.support.file_lock import try_lock
+from taskmq.base.file_lock import try_lock
+from taskmq.transport.outbox_table import WAITING, CommitListener, NewRow, OutboxTable
 
 from . import fork
 from .caller import callers_connection

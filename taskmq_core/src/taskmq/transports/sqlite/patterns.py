@@ -13,7 +13,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import NamedTuple
 
-from taskmq.envelope import Envelope
+from taskmq.jobs.envelope import Envelope
 
 from .rows import json_of_numbers
 from .statements import ENQUEUE

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any
 
-from taskmq.model.scans import WINDOW
 from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.transport.scans import WINDOW
 from taskmq.transports._sql_records import held_in_order, job_record
 
 from .key_order import waits_for

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from sqlite3 import Connection
 
-from taskmq.model.rescheduling import stays_due, why_not_movable, with_eta
+from taskmq.base.validation import PRIORITY_MAX, PRIORITY_MIN
 from taskmq.records import JobRecord
 from taskmq.states import JobState
-from taskmq.support.validation import PRIORITY_MAX, PRIORITY_MIN
 from taskmq.transport import MAX_POSITION
+from taskmq.transport.rescheduling import stays_due, why_not_movable, with_eta
 from taskmq.transports._aging import aged_position
 
 from .gates import refill

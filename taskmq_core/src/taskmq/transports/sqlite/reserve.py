@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event
 from taskmq.transport import Exchange, Reservation
+from taskmq.transports._weighted_queues import Turns
 
 from . import fair
 from .claim import Claim, highest, without_exhausted

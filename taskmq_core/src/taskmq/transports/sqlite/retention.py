@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable
 from itertools import islice
 from typing import NamedTuple
 
-from taskmq.model.storage import RECHECK_AFTER
 from taskmq.states import JobState
+from taskmq.transport.storage import RECHECK_AFTER
 from taskmq.transports._sql_constants import MAX_UNNOTED
 
 from .dependencies import pass_failure

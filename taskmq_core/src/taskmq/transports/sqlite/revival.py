@@ -5,9 +5,9 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 
-from taskmq.envelope import Sealed
-from taskmq.model.revival import REVIVABLE
+from taskmq.jobs.envelope import Sealed
 from taskmq.states import Event, JobState
+from taskmq.transport.revival import REVIVABLE
 
 from . import dependencies, retention
 from .rows import DEAD, FINISHED, Row, json_of, json_of_numbers, load, save
@@ -38,7 +38,7 @@ def replay(
 
 
 def unmet(connection: sqlite3.Connection, job_ids: Sequence[str]) -> list[list[str]]:
-    """See `taskmq.model.revival.Reviving.unmet`."""
+    """See `taskmq.transport.revival.Reviving.unmet`."""
     found: dict[str, list[str]] = {job_id: [] for job_id in job_ids}
     for job_id, parent in connection.execute(SQL["unmet"], (json_of(found),)):
         found[job_id].append(parent)
@@ -51,7 +51,7 @@ def revive(
     envelopes: Mapping[str, Sealed],
     now: float,
 ) -> list[bool]:
-    """See `taskmq.model.revival.Reviving.revive`."""
+    """See `taskmq.transport.revival.Reviving.revive`."""
     rows = _rows_in(connection, job_ids, DEAD, FINISHED)
     lost = {row.id: row for row in rows if row.state in REVIVABLE}
     seqs = [row.seq for row in lost.values()]

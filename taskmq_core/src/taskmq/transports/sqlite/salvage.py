@@ -21,9 +21,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.envelope import load
+from taskmq.base.clock import Clock, SystemClock
 from taskmq.errors import ConfigError, MessageError, StoreCorrupt, TaskmqError
+from taskmq.jobs.envelope import load
 
 from . import key_order
 from .database import Database

@@ -1,12 +1,12 @@
-"""Search jobs newest first. See `taskmq.model.scans`."""
+"""Search jobs newest first. See `taskmq.transport.scans`."""
 
 from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
 
-from taskmq.model.scans import WINDOW, JobScan, ScanPage, page_of
 from taskmq.states import JobState
+from taskmq.transport.scans import WINDOW, JobScan, ScanPage, page_of
 
 from .query import get
 from .rows import json_of, json_of_numbers

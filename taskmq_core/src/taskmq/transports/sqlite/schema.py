@@ -9,8 +9,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from taskmq.base.package_data import read_text
 from taskmq.errors import ConfigError, SchemaMismatch, StoreCorrupt, TransportUnavailable
-from taskmq.support.package_data import read_text
 
 from .errors import is_busy, salvage
 from .shared_database import prefixed

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import Any
 
-from taskmq.model.deliveries import goes_behind
+from taskmq.jobs.deliveries import goes_behind
 from taskmq.records import Readied
 from taskmq.states import Event, JobState
 from taskmq.transport import (

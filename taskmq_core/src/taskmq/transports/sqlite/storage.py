@@ -8,7 +8,7 @@ from collections import Counter
 from pathlib import Path
 
 from taskmq.errors import TransportUnavailable
-from taskmq.model.storage import Fullness, StoragePart, StorageUsage
+from taskmq.transport.storage import Fullness, StoragePart, StorageUsage
 
 from .rows import FINISHED
 from .shared_database import TABLES

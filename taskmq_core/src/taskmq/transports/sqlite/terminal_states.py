@@ -6,8 +6,8 @@ import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from taskmq.envelope import Sealed
-from taskmq.model.limits import ordered_limit
+from taskmq.jobs.envelope import Sealed
+from taskmq.jobs.limits import ordered_limit
 from taskmq.records import Failure, Readied
 from taskmq.states import TERMINAL, Event
 from taskmq.transport import LeaseStatus

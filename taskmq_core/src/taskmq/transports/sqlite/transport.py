@@ -12,14 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from taskmq.clock import Clock, SystemClock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock, SystemClock
+from taskmq.base.introspection.overrides import loop_safe
+from taskmq.base.slices import MAX_SLICES, in_slices, pages_of
 from taskmq.errors import TransportError
-from taskmq.model.documents import Document, DocumentChange, has_future_jobs
-from taskmq.model.loop_io import HasLoopIO
-from taskmq.model.repeated_calls import as_new_generation
-from taskmq.model.shared_submits import SharedSubmits
-from taskmq.model.weighted_turns import Turns
+from taskmq.jobs.documents import Document, DocumentChange, has_future_jobs
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -30,8 +28,6 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
-from taskmq.support.overrides import loop_safe
-from taskmq.support.slices import MAX_SLICES, in_slices, pages_of
 from taskmq.transport import (
     MOST_READIED,
     Ack,
@@ -46,7 +42,11 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transport.loop_io import HasLoopIO
+from taskmq.transport.repeated_calls import as_new_generation
+from taskmq.transport.shared_submits import SharedSubmits
 from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
+from taskmq.transports._weighted_queues import Turns
 
 from . import cascades, checkpoints, control, documents, keys, maintenance, query, registry, revival
 from .database import Database
@@ -64,9 +64,9 @@ from .terminal_states import has_cascade, revoke
 from .unique import holder_ids
 
 if TYPE_CHECKING:
-    from taskmq.model.scans import JobScan, ScanPage
-    from taskmq.model.storage import StorageUsage
-    from taskmq.model.transfer import Exporter
+    from taskmq.transport.scans import JobScan, ScanPage
+    from taskmq.transport.storage import StorageUsage
+    from taskmq.transport.transfer import Exporter
 
 __all__ = ["SqliteTransport", "from_url"]
 
@@ -239,11 +239,11 @@ class SqliteTransport(HasLoopIO):
         return self._database.read(query.find, filter)
 
     def scan(self, wanted: JobScan) -> ScanPage:
-        """See `taskmq.model.scans`."""
+        """See `taskmq.transport.scans`."""
         return self._database.read(scan, wanted)
 
     def exporter(self) -> Exporter:
-        """See `taskmq.model.transfer`."""
+        """See `taskmq.transport.transfer`."""
         from .exporter import SqliteExporter  # imported lazily: only a move needs it
 
         return SqliteExporter(self._database)
@@ -310,11 +310,11 @@ class SqliteTransport(HasLoopIO):
         return self._database.write_synced(revival.replay, job_ids, envelopes, self._clock.now())
 
     def unmet(self, job_ids: Sequence[str]) -> list[list[str]]:
-        """See `taskmq.model.revival`."""
+        """See `taskmq.transport.revival`."""
         return self._database.read(revival.unmet, job_ids)
 
     def revive(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
-        """See `taskmq.model.revival`."""
+        """See `taskmq.transport.revival`."""
         cascades.finish(self._database, self._clock)  # the rest of the failure that is undone
         return self._database.write_synced(revival.revive, job_ids, envelopes, self._clock.now())
 
@@ -415,7 +415,7 @@ class SqliteTransport(HasLoopIO):
         return report
 
     def storage_usage(self) -> StorageUsage:
-        """See `taskmq.model.storage`."""
+        """See `taskmq.transport.storage`."""
         from .storage import storage_usage  # it loads shutil
 
         prefix = "taskmq_" if self._database.is_shared else ""

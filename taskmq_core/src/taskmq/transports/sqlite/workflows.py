@@ -6,7 +6,7 @@ import sqlite3
 from collections import Counter
 from collections.abc import Sequence
 
-from taskmq.envelope import Sealed
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Readied
 
 from . import dependencies

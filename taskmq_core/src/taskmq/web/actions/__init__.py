@@ -6,9 +6,9 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from taskmq.base.text import shortened
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError
-from taskmq.support.text import shortened
-from taskmq.support.validation import nearest
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import FILTERS
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq.admin.dead_letters import bury_with_logs
+from taskmq.base.text import counted
 from taskmq.codec import Payload
+from taskmq.codec.exact_numbers import dump_exact, load_exact
 from taskmq.errors import ConfigError
-from taskmq.model.exact_numbers import dump_exact, load_exact
 from taskmq.records import JobFilter, JobRecord
-from taskmq.support.text import counted
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
 from taskmq.web.job_search import all_matches

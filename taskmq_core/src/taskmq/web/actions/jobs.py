@@ -6,16 +6,16 @@ from collections import Counter
 from collections.abc import Mapping
 
 from taskmq.admin.encrypted_stores import refuse_plaintext
+from taskmq.admin.masking.edits import refuse_masks
+from taskmq.admin.masking.names import SecretNames
 from taskmq.admin.steps import run_delayed
+from taskmq.base.text import counted
+from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError, TaskmqError, TransportError
-from taskmq.masking.edits import refuse_masks
-from taskmq.masking.names import SecretNames
-from taskmq.model.event_source import JobEvent
-from taskmq.model.job_sending import NewJob
-from taskmq.model.options import Options
+from taskmq.jobs.options import Options
 from taskmq.records import JobRecord
-from taskmq.support.text import counted
-from taskmq.support.validation import nearest
+from taskmq.transport.event_source import JobEvent
+from taskmq.transport.job_sending import NewJob
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of

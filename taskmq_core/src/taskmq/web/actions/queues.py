@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from taskmq.admin.control import BATCH, note
+from taskmq.base.slices import pages_of
+from taskmq.base.text import counted
 from taskmq.records import JobRecord
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
-from taskmq.support.text import counted
 from taskmq.transport import keeps_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import all_matches

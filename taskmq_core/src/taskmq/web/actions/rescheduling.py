@@ -5,7 +5,7 @@ from __future__ import annotations
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.jobs import why_not_moved
 from taskmq.errors import ConfigError
-from taskmq.model.options import instant
+from taskmq.jobs.options import instant
 from taskmq.web.context import Context, Fields
 
 from .outcome import Outcome

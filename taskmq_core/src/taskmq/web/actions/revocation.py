@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from taskmq.admin.control import BATCH, note, revoke_ids
 from taskmq.admin.revoked_jobs import jobs_behind
+from taskmq.base.slices import pages_of
+from taskmq.base.text import counted
 from taskmq.errors import TransportError
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.slices import pages_of
-from taskmq.support.text import counted
 from taskmq.transport import keeps_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from taskmq.admin.diagnosis import format_duration
+from taskmq.base.text import counted
 from taskmq.errors import ConfigError
-from taskmq.model import worker_commands
-from taskmq.model.remote_control import RemoteControl
-from taskmq.model.worker_commands import RESIZE, STOP, Command
 from taskmq.records import WorkerRecord
-from taskmq.support.text import counted
+from taskmq.transport.documents import worker_commands
+from taskmq.transport.documents.worker_commands import RESIZE, STOP, Command
+from taskmq.transport.remote_control import RemoteControl
 from taskmq.web.context import Context, Fields
 
 from .outcome import Outcome

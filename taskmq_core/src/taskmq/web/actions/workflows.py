@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from taskmq.support.text import counted
+from taskmq.base.text import counted
 from taskmq.web.context import Context, Fields
 from taskmq.web.views.workflows import run_of
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
-from taskmq.history.figures import ErrorGroup, Figures, Histogram
-from taskmq.history.writer import HistoryWriter
-from taskmq.model.event_source import UNKNOWN, JobEvent
+from taskmq.admin.history.figures import ErrorGroup, Figures, Histogram
+from taskmq.admin.history.writer import HistoryWriter
 from taskmq.transport import Documents
+from taskmq.transport.event_source import UNKNOWN, JobEvent
 
 from .recent_jobs import ObservedJob
 

@@ -8,9 +8,9 @@ import threading
 import time
 from dataclasses import dataclass
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.errors import TransportError
-from taskmq.model.event_source import EventSource, JobEvent, Subscription, WorkerEvent
+from taskmq.transport.event_source import EventSource, JobEvent, Subscription, WorkerEvent
 
 from .state import ClusterState
 

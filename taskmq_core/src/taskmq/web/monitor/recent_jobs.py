@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.model.event_source import UNKNOWN, JobEvent, observed_envelope
 from taskmq.records import HistoryEntry, JobRecord
 from taskmq.states import TERMINAL, JobState
+from taskmq.transport.event_source import UNKNOWN, JobEvent, observed_envelope
 
 __all__ = ["MAX_FAILED", "MAX_JOBS", "ObservedJob", "RecentJobs"]
 

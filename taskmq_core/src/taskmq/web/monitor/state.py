@@ -11,13 +11,13 @@ from itertools import islice
 from msgspec.structs import replace
 
 from taskmq.admin.remote_workers import ObservedWorker
-from taskmq.clock import Clock
-from taskmq.model.event_source import JobEvent, WorkerEvent
-from taskmq.model.scans import JobScan, ScanPage, page_of
+from taskmq.base.clock import Clock
 from taskmq.plugins import open_transport
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Documents
+from taskmq.transport.event_source import JobEvent, WorkerEvent
+from taskmq.transport.scans import JobScan, ScanPage, page_of
 
 from .history import EventHistory
 from .recent_jobs import ObservedJob, RecentJobs
@@ -149,7 +149,7 @@ class ClusterState:
         return sorted(records, key=lambda record: record.started_at or 0.0)
 
     def scan(self, wanted: JobScan) -> ScanPage:
-        """Implements `taskmq.model.scans.Scannable`."""
+        """Implements `taskmq.transport.scans.Scannable`."""
         with self._lock:
             jobs = self._jobs.all()
         if wanted.before is not None:

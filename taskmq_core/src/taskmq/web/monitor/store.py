@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from taskmq.admin.jobs import is_tombstone
-from taskmq.model.forwarding import ForwardingTransport
-from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Transport
+from taskmq.transport.scans import JobScan, ScanPage, scan_of
+from taskmq.transport.wrappers import ForwardingTransport
 
 from .state import ClusterState
 

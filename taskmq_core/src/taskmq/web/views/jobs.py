@@ -12,11 +12,11 @@ from taskmq.admin.jobs import MAX_TESTED, SearchPage, search, situation_of
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import why_not_run_now
 from taskmq.errors import TransportUnavailable, UnknownJob
-from taskmq.model import job_logs
-from taskmq.model.rescheduling import why_not_movable
-from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
+from taskmq.transport.documents import job_logs
+from taskmq.transport.rescheduling import why_not_movable
+from taskmq.transport.scans import JobScan
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
 from taskmq.web.job_lists import rows_of

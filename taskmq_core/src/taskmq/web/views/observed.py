@@ -8,9 +8,9 @@ from msgspec.structs import asdict
 
 from taskmq.admin.diagnosis import Finding, format_duration
 from taskmq.admin.operator_ports import ONLY_IN_BACKEND
-from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import JobState
+from taskmq.transport.scans import JobScan
 from taskmq.web.context import Context
 from taskmq.web.monitor import Monitor
 from taskmq.web.sampler import Snapshot

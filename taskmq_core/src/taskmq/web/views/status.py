@@ -6,9 +6,9 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from taskmq.base.units import parse_duration
 from taskmq.errors import ConfigError
 from taskmq.records import QueueStats, WorkerRecord
-from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
 
 from . import observed

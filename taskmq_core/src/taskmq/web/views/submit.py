@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
-from taskmq.model.event_source import UNKNOWN
+from taskmq.transport.event_source import UNKNOWN
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import find_job
 from taskmq.web.job_search import known_tasks

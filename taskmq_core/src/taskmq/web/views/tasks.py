@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from taskmq.admin.history.periods import MINUTE
+from taskmq.admin.history.report import SORT_KEYS, Window, report_of, series_of
+from taskmq.base.units import parse_duration
 from taskmq.errors import ConfigError
-from taskmq.history.periods import MINUTE
-from taskmq.history.report import SORT_KEYS, Window, report_of, series_of
-from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
 
 __all__ = ["RANGES", "history_of", "task", "tasks", "tasks_with_series"]

@@ -10,11 +10,11 @@ from taskmq.admin.control import paused_workflows
 from taskmq.admin.jobs import search
 from taskmq.app import App
 from taskmq.errors import UnknownWorkflow
-from taskmq.model import workflow_plans
-from taskmq.model.scans import JobScan
-from taskmq.model.workflow_plans import Head, Plan
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState
+from taskmq.transport.documents import workflow_plans
+from taskmq.transport.documents.workflow_plans import Head, Plan
+from taskmq.transport.scans import JobScan
 from taskmq.web.context import Context, Fields
 from taskmq.web.graph import graph_of
 from taskmq.web.job_lists import rows_of

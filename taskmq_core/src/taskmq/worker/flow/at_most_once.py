@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from taskmq.batching import batch_policy_of
-from taskmq.envelope import try_load
 from taskmq.hooks import MOST_HELD
-from taskmq.model.deliveries import BatchDelivery, is_lost_in_a_crash
-from taskmq.tasks import Task
+from taskmq.jobs.deliveries import BatchDelivery, is_lost_in_a_crash
+from taskmq.jobs.envelope import try_load
+from taskmq.tasks.batching import batch_policy_of
+from taskmq.tasks.task import Task
 from taskmq.transport import Delivery, Exchange
 
 __all__ = ["AtMostOnce"]

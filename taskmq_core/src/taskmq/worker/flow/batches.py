@@ -13,14 +13,14 @@ from typing import Any
 
 import msgspec
 
-from taskmq.batching import BatchPolicy, batch_policy_of
+from taskmq.base.warn_once import has_warned, warn_once
 from taskmq.errors import ConfigError
 from taskmq.execution.batches import BatchOutcome
 from taskmq.execution.executor import Outcome
 from taskmq.hooks import MOST_HELD
-from taskmq.model.deliveries import MAX_BATCH_BYTES, BatchDelivery, batch_of, jobs_of, size_of
-from taskmq.support.warn_once import has_warned, warn_once
-from taskmq.tasks import Task
+from taskmq.jobs.deliveries import MAX_BATCH_BYTES, BatchDelivery, batch_of, jobs_of, size_of
+from taskmq.tasks.batching import BatchPolicy, batch_policy_of
+from taskmq.tasks.task import Task
 from taskmq.transport import Delivery, Release
 
 __all__ = ["BatchCollector"]

@@ -6,8 +6,8 @@ import logging
 from typing import TYPE_CHECKING
 
 from taskmq.admin.control import paused_workflows
-from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
+from taskmq.jobs.envelope import load
 from taskmq.pools import Pool
 from taskmq.transport import Delivery, Transport
 from taskmq.worker.leases.lease_renewal import LeaseKeeper

@@ -16,14 +16,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
 from taskmq.config import QueueConfig
-from taskmq.envelope import Envelope, load
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
 from taskmq.hooks import MOST_HELD
-from taskmq.model.deliveries import size_of
-from taskmq.model.limits import Limit, Rate, following, opens_at, rate_of
-from taskmq.tasks import Task
+from taskmq.jobs.deliveries import size_of
+from taskmq.jobs.envelope import Envelope, load
+from taskmq.jobs.limits import Limit, Rate, following, opens_at, rate_of
+from taskmq.tasks.task import Task
 from taskmq.transport import MAX_BATCH_BYTES, Delivery
 
 __all__ = ["Throttle"]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.envelope import Limits, limited, limits_of
+from taskmq.jobs.envelope import Limits, limited, limits_of
 from taskmq.transport import Delivery
 
 __all__ = ["TimeLimits"]

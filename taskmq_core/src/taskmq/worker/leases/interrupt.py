@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from taskmq.envelope import load
 from taskmq.errors import MessageError
-from taskmq.model.limits import concurrency_gate
+from taskmq.jobs.envelope import load
+from taskmq.jobs.limits import concurrency_gate
 from taskmq.transport import Delivery
 
 __all__ = ["has_concurrency_key"]

@@ -19,12 +19,12 @@ from pathlib import Path
 
 import msgspec
 
-from taskmq.clock import boot_time
+from taskmq.base.anonymous_file import anonymous_file
+from taskmq.base.clock import boot_time
+from taskmq.base.threads.bounded_waits import has_exited, reap
+from taskmq.base.threads.supervision import supervised
 from taskmq.errors import ConfigError
-from taskmq.support.anonymous_file import anonymous_file
-from taskmq.support.bounded_waits import has_exited, reap
-from taskmq.support.child_programs import module_command, module_environment
-from taskmq.support.supervision import supervised
+from taskmq.pools.child_programs import module_command, module_environment
 from taskmq.transport import Delivery, reopen_specs
 
 from .lease_helper_main import BEAT, HEADER, LATEST, PART, SIZE

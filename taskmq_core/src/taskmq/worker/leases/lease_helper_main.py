@@ -44,7 +44,7 @@ class _Renewer:
         """Return the report: the time before the request, and the leases that were renewed."""
         import json
 
-        from taskmq.clock import boot_time
+        from taskmq.base.clock import boot_time
         from taskmq.transport import Delivery, LeaseStatus
 
         unknown = dict.fromkeys(("priority", "attempt", "deliveries", "reclaims", "yields"), 0)

@@ -8,9 +8,9 @@ import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
 
-from taskmq.clock import Clock, lease_clock
+from taskmq.base.clock import Clock, lease_clock
 from taskmq.errors import TransportError
-from taskmq.model.deliveries import size_of, total_size
+from taskmq.jobs.deliveries import size_of, total_size
 from taskmq.pools import RunningJob
 from taskmq.transport import Delivery, LeaseStatus, Reserver, Settlement
 

@@ -23,7 +23,7 @@ from taskmq.worker.monitoring.heartbeat import Heartbeat
 from .dead_workers import DeadWorkers
 
 if TYPE_CHECKING:
-    from taskmq.support.idle import IdleGate
+    from taskmq.base.idle_calls import IdleGate
 
 __all__ = ["LocalWorkers"]
 

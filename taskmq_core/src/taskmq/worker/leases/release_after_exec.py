@@ -16,10 +16,10 @@ from collections.abc import Sequence
 
 import msgspec
 
+from taskmq.base.threads.bounded_waits import call_or_abandon
 from taskmq.execution.interruption import interrupted_settlement
-from taskmq.model.deliveries import as_stored
+from taskmq.jobs.deliveries import as_stored
 from taskmq.plugins import reopen
-from taskmq.support.bounded_waits import call_or_abandon
 from taskmq.transport import Delivery, reopen_specs
 
 __all__ = ["main", "release_after_exec"]

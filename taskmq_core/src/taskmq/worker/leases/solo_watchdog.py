@@ -11,10 +11,10 @@ import logging
 import queue
 import threading
 
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import TransportError
-from taskmq.model.deliveries import jobs_of
+from taskmq.jobs.deliveries import jobs_of
 from taskmq.pools import Pool
-from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import MAX_YIELDS, Release, Reserver
 from taskmq.worker.inbox import Inbox
 

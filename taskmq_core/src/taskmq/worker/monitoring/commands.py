@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
-from taskmq.model import worker_commands
 from taskmq.records import WorkerRecord
 from taskmq.transport import Transport, keeps_jobs
+from taskmq.transport.documents import worker_commands
 from taskmq.worker.inbox import Inbox
 
 __all__ = ["CommandReader", "command_reader"]

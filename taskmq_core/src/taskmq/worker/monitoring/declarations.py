@@ -6,17 +6,17 @@ import logging
 from collections.abc import Container, Iterable
 from functools import cache
 
+from taskmq.admin.masking.declared_parameters import declare_parameters
 from taskmq.admin.queue_control import live_workers
 from taskmq.client.named_calls import MAX_AGE_OF_MISS
 from taskmq.client.pending_rules import hand_over_waiting_jobs
 from taskmq.client.runtime import Runtime
 from taskmq.client.task_declarations import declarations_of, tasks_with_rules
 from taskmq.errors import TransportUnavailable
-from taskmq.masking.declared_parameters import declare_parameters
-from taskmq.model.declarations import KIND, changes_for, has_rules
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
 from taskmq.records import WorkerRecord
 from taskmq.transport import TaskDeclarations, keeps_jobs, known_capabilities
+from taskmq.transport.documents.declarations import KIND, changes_for, has_rules
 
 __all__ = ["Declarer"]
 

@@ -12,21 +12,21 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from taskmq.admin.process_liveness import mark_of_this_process
+from taskmq.base.clock import SystemClock
+from taskmq.base.deadlines import within
 from taskmq.client.runtime import Runtime
-from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
-from taskmq.model import lease_grace, worker_commands
 from taskmq.records import WorkerRecord
-from taskmq.support.deadlines import within
-from taskmq.transport import known_capabilities
+from taskmq.transport import known_capabilities, lease_grace
+from taskmq.transport.documents import worker_commands
 
 from .declarations import Declarer
 
 if TYPE_CHECKING:
+    from taskmq.base.idle_calls import IdleGate
     from taskmq.pools import RunningJob
-    from taskmq.support.idle import IdleGate
 
     from .commands import CommandReader
 

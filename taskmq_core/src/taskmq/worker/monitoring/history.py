@@ -7,18 +7,18 @@ import threading
 from collections import defaultdict
 from collections.abc import Sequence
 
-from taskmq.clock import Clock
-from taskmq.envelope import load
+from taskmq.admin.history.figures import ErrorGroup, Figures, Histogram
+from taskmq.admin.history.periods import MINUTE
+from taskmq.admin.history.writer import HistoryWriter
+from taskmq.base.clock import Clock
+from taskmq.base.deadlines import within
 from taskmq.errors import MessageError, TransportError, TransportUnavailable, WorkerLost
 from taskmq.execution.dedup import is_final
 from taskmq.execution.executor import Outcome, never_ran
 from taskmq.execution.timings import Times, add_times
-from taskmq.history.figures import ErrorGroup, Figures, Histogram
-from taskmq.history.periods import MINUTE
-from taskmq.history.writer import HistoryWriter
-from taskmq.model.failures import type_of
+from taskmq.jobs.envelope import load
+from taskmq.jobs.failures import type_of
 from taskmq.records import Dropped
-from taskmq.support.deadlines import within
 from taskmq.transport import (
     Ack,
     DeadLetter,

@@ -7,14 +7,15 @@ import threading
 import time
 from collections import deque
 
-from taskmq.clock import Clock
-from taskmq.envelope import load
+from taskmq.base.clock import Clock
+from taskmq.base.deadlines import within
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import TaskmqError
-from taskmq.model import job_log_pruning, job_logs
-from taskmq.model.job_logs import JobLog, LogLine
-from taskmq.support.deadlines import within
-from taskmq.support.supervision import SupervisedThread
+from taskmq.jobs.envelope import load
 from taskmq.transport import Delivery, Transport, keeps_jobs
+from taskmq.transport.documents import job_logs
+from taskmq.transport.documents.job_logs import JobLog, LogLine
+from taskmq.worker.store import job_log_pruning
 
 __all__ = ["JobLogWriter"]
 

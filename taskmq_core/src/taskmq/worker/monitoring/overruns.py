@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from taskmq.batching import batch_policy_of
+from taskmq.base.warn_once import warn_once
 from taskmq.client.runtime import Runtime
-from taskmq.context import CoroutineContext, TaskContext
-from taskmq.support.warn_once import warn_once
+from taskmq.tasks.batching import batch_policy_of
+from taskmq.tasks.context import CoroutineContext, TaskContext
 
 __all__ = ["OverrunWatch"]
 

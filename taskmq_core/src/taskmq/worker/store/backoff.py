@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from taskmq.model.ids import random_fraction
+from taskmq.jobs.ids import random_fraction
 
 __all__ = ["FIRST_DELAY", "Backoff"]
 

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
+from taskmq.base.stall_detection import LoopPhase, StallDetector
 from taskmq.client.runtime import Runtime
-from taskmq.envelope import Sealed, load, try_load
 from taskmq.errors import (
     MalformedEnvelope,
     TaskmqError,
@@ -21,10 +21,10 @@ from taskmq.events import JobDropped, TransportFailed
 from taskmq.execution.dedup import is_final
 from taskmq.execution.executor import never_ran
 from taskmq.execution.failure_hooks import hook_job
-from taskmq.model.kept_arguments import with_kept_arguments
-from taskmq.model.limits import Limit
+from taskmq.jobs.envelope import Sealed, load, try_load
+from taskmq.jobs.kept_arguments import with_kept_arguments
+from taskmq.jobs.limits import Limit
 from taskmq.records import Dropped
-from taskmq.support.stall_detection import LoopPhase, StallDetector
 from taskmq.transport import (
     Ack,
     DeadLetter,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
+from taskmq.base.stall_detection import LoopPhase
 from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
-from taskmq.model.ids import new_id
-from taskmq.support.stall_detection import LoopPhase
+from taskmq.jobs.ids import new_id
 
 from .fetcher import Fetcher
 from .reconnection import Reconnection
@@ -108,7 +108,9 @@ class OrphanedDocuments:
     def prune(self, activity: int, interval: float) -> None:
         """``activity`` changes whenever the worker has work. Raises `TransportError`."""
         # Imported late, to save memory.
-        from taskmq.model import aliases, job_log_pruning, progress, workflow_plans
+        from taskmq.transport.documents import aliases, progress, workflow_plans
+
+        from . import job_log_pruning
 
         store, now = self._runtime.transport, self._runtime.clock.now()
         if (

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, get_args
 
 import msgspec
 
+from taskmq.base.private_folder import list_private, write_private
 from taskmq.errors import DecryptionError, StoreFull, TransportUnavailable
-from taskmq.support.private_folder import list_private, write_private
 from taskmq.transport import Reserver, Settlement, reopen_specs
 
 if TYPE_CHECKING:
-    from taskmq.encryption.cipher import Cipher
+    from taskmq.transports.encryption.cipher import Cipher
 
 __all__ = ["OutcomeJournal"]
 

@@ -1,13 +1,13 @@
-"""Tell the store that it may just have come back. See `taskmq.model.lease_grace`."""
+"""Tell the store that it may just have come back. See `taskmq.transport.lease_grace`."""
 
 from __future__ import annotations
 
 import logging
 
+from taskmq.base.deadlines import within
 from taskmq.errors import TransportUnavailable
-from taskmq.model.lease_grace import OWNER, RECONNECTED
-from taskmq.support.deadlines import within
 from taskmq.transport import NamedLeases
+from taskmq.transport.lease_grace import OWNER, RECONNECTED
 
 __all__ = ["Reconnection"]
 

@@ -17,7 +17,7 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
-from taskmq.model.failures import describe
+from taskmq.jobs.failures import describe
 from taskmq.records import Failure
 from taskmq.transport import Ack, DeadLetter, Nack, Reserver, RetryLater, Settled, Settlement
 

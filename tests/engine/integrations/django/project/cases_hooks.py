@@ -10,7 +10,7 @@ from django.db import connection, transaction
 from shop.models import Order
 
 from taskmq import App, Config, current_task
-from taskmq.support.django_private import replace_loop_check
+from taskmq.base.drivers.django_private import replace_loop_check
 from taskmq.testing import eager, worker_for
 from taskmq.worker import Worker
 

@@ -20,9 +20,9 @@ from shop import framework_tasks as tasks
 from shop.models import Order
 
 from taskmq import Middleware, current_task
-from taskmq.envelope import load
 from taskmq.errors import MessageTooLarge, SoftTimeLimit
 from taskmq.integrations.django import TaskmqBackend, app
+from taskmq.jobs.envelope import load
 from taskmq.testing import worker_for
 
 LOOP_THREAD = "taskmq-asyncio"

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from taskmq.clock import real_monotonic
-from taskmq.support.supervision import SupervisedThread
+from taskmq.base.clock import real_monotonic
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 

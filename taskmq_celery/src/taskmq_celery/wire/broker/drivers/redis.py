@@ -14,9 +14,9 @@ from kombu.utils.scheduling import cycle_by_name
 from redis import ResponseError
 
 from taskmq import Config
+from taskmq.base.idle_calls import IdleGate
 from taskmq.errors import TransportUnavailable
-from taskmq.model.lease_grace import grace_period
-from taskmq.support.idle import IdleGate
+from taskmq.transport.lease_grace import grace_period
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import NOTES, Fetched
 from taskmq_celery.wire.kombu_sockets import close_idle_sockets

@@ -18,8 +18,8 @@ from sqlalchemy import func, select
 from sqlalchemy.exc import DBAPIError
 
 from taskmq import Config
-from taskmq.model.lease_grace import grace_period
-from taskmq.model.silent_holders import SilentHolders
+from taskmq.transport.lease_grace import grace_period
+from taskmq.transport.local_lease_grace import SilentHolders
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage

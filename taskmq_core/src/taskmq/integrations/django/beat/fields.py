@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from django.conf import settings
 from django.db import models
 
-from taskmq.client.adoption import adopter
 from taskmq.integrations.django.lazy_app import DjangoApp
+from taskmq.tasks.adoption import adopter
 
 __all__ = ["TimeZoneField", "default_timezone"]
 

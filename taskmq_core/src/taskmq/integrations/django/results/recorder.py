@@ -20,9 +20,9 @@ from taskmq.compat import FAILURE, RETRY, REVOKED, STARTED, SUCCESS, ConvertedAp
 from taskmq.compat.signals import arguments_repr
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.hooks import WorkerHook
-from taskmq.middleware import Run
 from taskmq.records import Dropped
 from taskmq.scheduler import SCHEDULE
+from taskmq.tasks.middleware import Run
 
 from .models import GroupResult, TaskResult
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 
-from taskmq.model.documents import job_kind
+from taskmq.jobs.documents import job_kind
 from taskmq.states import TERMINAL, JobState
 from taskmq.transports.memory.store import Key
 

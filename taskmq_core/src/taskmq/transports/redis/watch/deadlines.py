@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from taskmq.base.slices import in_slices
 from taskmq.records import WORKER_MEMORY, Dropped, MaintenanceReport
 from taskmq.states import Event, JobState
-from taskmq.support.slices import in_slices
 from taskmq.transports.memory import terminal_states
 from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, reclaim_job
 from taskmq.transports.memory.unique import retire_keys

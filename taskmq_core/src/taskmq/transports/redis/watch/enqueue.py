@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
-from taskmq.envelope import Sealed
 from taskmq.errors import UnsupportedJob
+from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import is_unconstrained
 from taskmq.transports.memory import enqueue as rules

@@ -9,9 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from taskmq.envelope import Sealed
-from taskmq.model.deliveries import MAX_BATCH_BYTES, goes_behind, is_full, size_of
-from taskmq.model.weighted_turns import Turns
+from taskmq.jobs.deliveries import MAX_BATCH_BYTES, goes_behind, is_full, size_of
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import Readied
 from taskmq.states import JobState
 from taskmq.transport import (
@@ -23,6 +22,7 @@ from taskmq.transport import (
     RetryLater,
     Settlement,
 )
+from taskmq.transports._weighted_queues import Turns
 from taskmq.transports.memory.reserve import lease, needs_free_slot, open_queues, quotas_left
 from taskmq.transports.memory.settle import settle
 from taskmq.transports.redis.batch_limit import check_batch_size

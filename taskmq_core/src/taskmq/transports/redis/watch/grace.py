@@ -1,8 +1,8 @@
-"""Postpone the leases that may have ended during an outage. See `taskmq.model.lease_grace`."""
+"""Postpone the leases that may have ended during an outage. See `taskmq.transport.lease_grace`."""
 
 from __future__ import annotations
 
-from taskmq.model import lease_grace
+from taskmq.transport import lease_grace
 
 from . import registry
 from .records import StoredJob

@@ -1,12 +1,12 @@
-"""Store what ``taskmq move`` has read, without scripts. See `taskmq.model.transfer`."""
+"""Store what ``taskmq move`` has read, without scripts. See `taskmq.transport.transfer`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.clock import Clock
-from taskmq.model.transfer import ON_HOLD, Deadlines, JobSnapshot, KeySnapshot, RateSnapshot
+from taskmq.base.clock import Clock
 from taskmq.states import TERMINAL
+from taskmq.transport.transfer import ON_HOLD, Deadlines, JobSnapshot, KeySnapshot, RateSnapshot
 from taskmq.transports._suspension import SUSPENDED
 from taskmq.transports.memory.job import Edge
 from taskmq.transports.memory.lanes import READY_STATES
@@ -21,7 +21,7 @@ __all__ = ["WatchImporter"]
 
 
 class WatchImporter:
-    """A `taskmq.model.transfer.Importer`. Each call is one transaction."""
+    """A `taskmq.transport.transfer.Importer`. Each call is one transaction."""
 
     allows_nul = True
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 
+from taskmq.base.slices import pages_of
 from taskmq.errors import StoreFull
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
 from taskmq.transports.redis.job_index import OVERHEAD, Delete, JobIndex, JobSummary
 
 from . import query

@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
-from taskmq.model.scans import WINDOW, JobScan, ScanPage, page_of
+from taskmq.base.slices import pages_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
-from taskmq.support.slices import pages_of
+from taskmq.transport.scans import WINDOW, JobScan, ScanPage, page_of
 from taskmq.transports.memory import dependencies
 from taskmq.transports.memory.maintenance import matches
 
@@ -42,7 +42,7 @@ def get(database: Database, ids: Sequence[str]) -> list[StoredJob | None]:
 
 
 def unmet(database: Database, ids: Sequence[str]) -> list[list[str]]:
-    """See `taskmq.model.revival.Reviving.unmet`."""
+    """See `taskmq.transport.revival.Reviving.unmet`."""
     answers = []
     for page in pages_of(ids, PAGE):
         jobs = get(database, page)
@@ -72,7 +72,7 @@ def find(database: Database, wanted: JobFilter) -> list[JobRecord]:
 
 
 def scan(database: Database, wanted: JobScan) -> ScanPage:
-    """See `taskmq.model.scans`."""
+    """See `taskmq.transport.scans`."""
     narrowed = JobFilter(states=wanted.states, queue=wanted.queue, parked=wanted.status == "parked")
     members = _members(database, narrowed, wanted.before, reverse=True)
     found: list[tuple[int, JobRecord]] = []

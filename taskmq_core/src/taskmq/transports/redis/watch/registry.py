@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from taskmq.model.documents import DocumentChange
+from taskmq.jobs.documents import DocumentChange
 from taskmq.records import Reclaimed, WorkerRecord
 from taskmq.transports.memory.reserve import dropped_of, reclaim_job
 from taskmq.transports.redis.documents import document_of, stored_form

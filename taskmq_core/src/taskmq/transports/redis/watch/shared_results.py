@@ -10,8 +10,8 @@ from functools import cached_property
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.model.storage import RECHECK_AFTER
 from taskmq.records import WorkerRecord
+from taskmq.transport.storage import RECHECK_AFTER
 from taskmq.transports.memory.job import Job
 from taskmq.transports.redis.shared_results import (
     MAX_COPIED,

@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from taskmq.clock import Clock
+from taskmq.base.clock import Clock
+from taskmq.base.deadlines import left
 from taskmq.errors import StoreFull, TransportUnavailable
-from taskmq.support.deadlines import left
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.errors import FAILURES, NotPrimaryError
 from taskmq.transports.redis.replication import ReplicaWait

@@ -8,13 +8,11 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from taskmq.clock import Clock
-from taskmq.envelope import Sealed
+from taskmq.base.clock import Clock
+from taskmq.base.slices import pages_of
 from taskmq.errors import ConfigError
-from taskmq.model.documents import DocumentChange
-from taskmq.model.revival import REVIVABLE
-from taskmq.model.scans import JobScan, ScanPage
-from taskmq.model.weighted_turns import Turns
+from taskmq.jobs.documents import DocumentChange
+from taskmq.jobs.envelope import Sealed
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -24,7 +22,6 @@ from taskmq.records import (
     WorkerRecord,
 )
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.slices import pages_of
 from taskmq.transport import (
     WITHOUT_LUA,
     Capabilities,
@@ -35,7 +32,10 @@ from taskmq.transport import (
     Reservation,
     Settlement,
 )
+from taskmq.transport.revival import REVIVABLE
+from taskmq.transport.scans import JobScan, ScanPage
 from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
+from taskmq.transports._weighted_queues import Turns
 from taskmq.transports.memory import checkpoints, dependencies, terminal_states
 from taskmq.transports.memory.job import lease_status
 from taskmq.transports.memory.queue_order import reschedule

@@ -8,10 +8,10 @@ from typing import Any, Literal, cast
 
 import msgspec
 
+from taskmq.base.slices import pages_of
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
-from taskmq.model.documents import JOB_REVISION, job_kind
-from taskmq.support.slices import pages_of
+from taskmq.jobs.documents import JOB_REVISION, job_kind
+from taskmq.jobs.envelope import Sealed
 from taskmq.transports._unique import entry_name
 from taskmq.transports.memory.job import Job
 from taskmq.transports.memory.lanes import READY_STATES

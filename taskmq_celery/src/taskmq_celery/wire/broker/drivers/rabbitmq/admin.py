@@ -11,8 +11,8 @@ from typing import Any
 
 from amqp.exceptions import AccessRefused, NotFound, ResourceLocked
 
-from taskmq.model.ids import random_fraction
-from taskmq.support.supervision import SupervisedThread
+from taskmq.base.threads.supervision import SupervisedThread
+from taskmq.jobs.ids import random_fraction
 from taskmq_celery.wire.broker.drivers.base import NotPermitted, prepared
 from taskmq_celery.wire.broker.fetched import Fetched, json_message
 from taskmq_celery.wire.messages import BrokerMessage

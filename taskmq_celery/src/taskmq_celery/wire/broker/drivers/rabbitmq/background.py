@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from queue import SimpleQueue
 from typing import TypeVar
 
-from taskmq.support.supervision import SupervisedThread
+from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.transport import MAX_BATCH_BYTES
 from taskmq_celery.wire.messages import BrokerMessage
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from amqp import spec
 
-from taskmq.support.amqp_frames import (
+from taskmq.base.drivers.amqp_frames import (
     BODY,
     FRAME_END,
     FRAME_START,

@@ -1,6 +1,6 @@
 """Runs before the main script of a PyInstaller program, which is also its own interpreter.
 
-It handles the commands of `taskmq.support.child_programs`.
+It handles the commands of `taskmq.pools.child_programs`.
 """
 
 

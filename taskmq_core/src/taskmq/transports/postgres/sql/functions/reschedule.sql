@@ -1,4 +1,4 @@
--- Change when a job is due. See taskmq.transport.Rescheduling, and taskmq.model.rescheduling for the rules.
+-- Change when a job is due. See taskmq.transport.Rescheduling, and taskmq.transport.rescheduling for the rules.
 --
 -- `p_new` is the envelope `p_old` with the new eta. It is not stored if a debounced call or a retry has
 -- replaced `p_old` since the client read it.

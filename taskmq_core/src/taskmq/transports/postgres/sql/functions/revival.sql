@@ -81,7 +81,7 @@ SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bit
     FROM taskmq.jobs WHERE id = ANY (p_ids) AND dependencies > 0
 $$;
 
--- See taskmq.model.revival. The arguments are those of `replay`. Returns the revived ids.
+-- See taskmq.transport.revival. The arguments are those of `replay`. Returns the revived ids.
 CREATE OR REPLACE FUNCTION taskmq.revive(
     p_now double precision, p_ids text[], p_new json, p_blob bytea
 ) RETURNS text[] LANGUAGE plpgsql

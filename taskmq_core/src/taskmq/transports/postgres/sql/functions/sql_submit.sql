@@ -1,6 +1,6 @@
 -- The public function `submit`, for triggers and for programs in other languages.
 --
--- Workers store a declaration of each task (taskmq.model.declarations), from which these functions build the
+-- Workers store a declaration of each task (taskmq.transport.documents.declarations), from which these functions build the
 -- job that Python would. A "call" is a JSON object with the parameters of `submit`, an `id`, and its time
 -- `at`. Until its task is declared, a call waits as a job in a queue that no worker consumes.
 

@@ -38,7 +38,7 @@ BEGIN
     END IF;
 END $$;
 
--- Postpone the leases that may have ended during an outage. taskmq.model.lease_grace has the rule
+-- Postpone the leases that may have ended during an outage. taskmq.transport.lease_grace has the rule
 -- and explains the constants.
 CREATE OR REPLACE FUNCTION taskmq.grant_grace(p_now double precision) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE

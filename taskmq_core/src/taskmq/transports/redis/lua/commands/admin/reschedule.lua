@@ -1,4 +1,4 @@
--- Change when a job is due. See taskmq.transport.Rescheduling, and taskmq.model.rescheduling for the
+-- Change when a job is due. See taskmq.transport.Rescheduling, and taskmq.transport.rescheduling for the
 -- rules.
 --
 -- KEYS   the common keys (see store.lua)

@@ -1,4 +1,4 @@
--- Make jobs that did not succeed wait again. See taskmq.model.revival.
+-- Make jobs that did not succeed wait again. See taskmq.transport.revival.
 --
 -- KEYS   the common keys (see store.lua)
 -- ARGS   jobs: each has an id, and optionally the fields and bytes of a replacement envelope

@@ -12,7 +12,7 @@ local MAX_EXAMINED, CHUNK = 2000, 250
 local wanted = ARGS.wanted
 local task_part = wanted.task_part and string.lower(wanted.task_part)
 
--- See taskmq.model.scans.queue_status_of.
+-- See taskmq.transport.scans.queue_status_of.
 local function status_of(job)
   local state = job.state or 'QUEUED'
   if state ~= 'QUEUED' and state ~= 'RETRYING' then return nil end

@@ -1,4 +1,4 @@
--- List the dependencies whose success has not reached some jobs. See taskmq.model.revival.
+-- List the dependencies whose success has not reached some jobs. See taskmq.transport.revival.
 --
 -- KEYS   the common keys (see store.lua)
 -- ARGS   ids: the jobs

@@ -1,4 +1,4 @@
--- Store what `taskmq move` has read from another kind of store. See taskmq.model.transfer.Importer.
+-- Store what `taskmq move` has read from another kind of store. See taskmq.transport.transfer.Importer.
 --
 -- KEYS   the common keys (see store.lua)
 -- ARGS   jobs, deadlines, keys, rates: one of these lists

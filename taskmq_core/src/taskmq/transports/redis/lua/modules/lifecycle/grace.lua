@@ -1,4 +1,4 @@
--- Postpone the leases that may have ended during an outage. taskmq.model.lease_grace has the rule
+-- Postpone the leases that may have ended during an outage. taskmq.transport.lease_grace has the rule
 -- and explains the constants.
 
 local RECONNECTED, LAST_GRACE, OWNER = 'taskmq:reconnected', 'taskmq:last-grace', 'taskmq'

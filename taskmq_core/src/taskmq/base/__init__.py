@@ -1,0 +1,1 @@
+"""Helpers that know nothing about jobs: time, units, URLs, validation and threads."""

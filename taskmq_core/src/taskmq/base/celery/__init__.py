@@ -1,0 +1,1 @@
+"""Rules of Celery that the ``celery`` package and `taskmq.compat` both follow."""

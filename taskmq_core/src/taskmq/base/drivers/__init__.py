@@ -1,0 +1,1 @@
+"""Helpers for client libraries that several packages use."""

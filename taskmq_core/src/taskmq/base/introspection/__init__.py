@@ -1,0 +1,1 @@
+"""Read signatures, annotations, overrides and exception classes."""

@@ -1,0 +1,31 @@
+"""Integrations, eager mode and the scheduler register here, so the core need not import them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+    from taskmq.config import Config
+    from taskmq.events import EventSink
+    from taskmq.hooks import WorkerHook
+
+    from .runtime import Runtime
+    from .store_access import EagerMode
+
+__all__ = ["EAGER_MODE", "LOAD_HOOKS", "NAMED_SINKS", "RUN_HOOKS", "SCHEDULER", "SENTRY_HOOKS"]
+
+EAGER_MODE: list[Callable[[Runtime], EagerMode]] = []
+"""Its one entry starts eager mode. That needs the executor, which stands on the app."""
+SCHEDULER: list[Callable[[App, ExitStack], WorkerHook]] = []
+"""Its one entry creates the hook that runs schedules in a worker, until the stack is closed."""
+LOAD_HOOKS: list[Callable[[App], None]] = []
+"""Called by each `App.load`, after the task modules are imported."""
+SENTRY_HOOKS: list[Callable[[App], bool]] = []
+"""Called by `Runtime.detect_sentry` until they return true."""
+NAMED_SINKS: dict[str, Callable[[], EventSink]] = {}
+"""Further values of ``Config.events``."""
+RUN_HOOKS: list[Callable[[Config, ExitStack], WorkerHook | None]] = []
+"""Each may create a hook for one run of a worker. The stack is closed when the run ends."""

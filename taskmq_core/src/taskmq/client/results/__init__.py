@@ -1,0 +1,1 @@
+"""Read a job's state, and wait for its result."""

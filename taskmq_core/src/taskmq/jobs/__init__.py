@@ -1,0 +1,1 @@
+"""What a job is: its id, envelope, options, limits, deliveries and failures."""

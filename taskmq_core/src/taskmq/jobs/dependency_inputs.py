@@ -1,0 +1,70 @@
+"""Insert the results of a job's dependencies into its arguments."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from taskmq.codec import ENCRYPTED, Payload
+from taskmq.errors import DecryptionError
+from taskmq.records import LostJob
+
+from .deliveries import Delivery
+from .envelope import Envelope
+
+__all__ = ["inject", "require_decrypted"]
+
+
+def require_decrypted(delivery: Delivery) -> None:
+    """Raises `DecryptionError` if the result or the error of a dependency is still encrypted."""
+    for payload in (delivery.inputs or {}).values():
+        if payload.codec == ENCRYPTED:
+            raise DecryptionError
+    for loss in (delivery.losses or {}).values():
+        if loss.failure is not None and loss.failure.is_encrypted:
+            raise DecryptionError
+
+
+def inject(
+    delivery: Delivery,
+    envelope: Envelope,
+    decode: Callable[[Payload], Any],
+    args: Sequence[Any],
+    kwargs: dict[str, Any],
+) -> tuple[list[Any], dict[str, Any]]:
+    """Insert each result where the envelope says, or a `LostJob` if the dependency did not succeed.
+
+    A job with ``run_if="failed"`` collects only the failures. Results of jobs added by
+    `TaskContext.extend` are appended to the first collected list, in id order.
+    """
+    values: dict[int | str, Any] = {}
+    gathered: dict[int | str, list[Any]] = {}
+    losses = delivery.losses or {}
+    for dependency in envelope.after:
+        if dependency.into is None:
+            continue
+        if not dependency.collect:
+            values[dependency.into] = _value(delivery, dependency.job, decode)
+            continue
+        values[dependency.into] = items = gathered.setdefault(dependency.into, [])
+        if envelope.run_if != "failed" or dependency.job in losses:
+            items.append(_value(delivery, dependency.job, decode))
+    if gathered:
+        known = {dependency.job for dependency in envelope.after}
+        more = {*losses, *(delivery.inputs or () if envelope.run_if != "failed" else ())} - known
+        first = next(iter(gathered.values()))
+        first += [_value(delivery, job_id, decode) for job_id in sorted(more)]
+    positional = list(args)
+    for position in sorted(place for place in values if isinstance(place, int)):
+        positional.insert(position, values[position])
+    return positional, {**kwargs, **{k: v for k, v in values.items() if isinstance(k, str)}}
+
+
+def _value(delivery: Delivery, job_id: str, decode: Callable[[Payload], Any]) -> Any:
+    payload = (delivery.inputs or {}).get(job_id)
+    if payload is not None:
+        return decode(payload)
+    loss = (delivery.losses or {}).get(job_id)
+    if loss is None:
+        return None
+    return LostJob(job_id=job_id, state=loss.state, reason=loss.reason, failure=loss.failure)

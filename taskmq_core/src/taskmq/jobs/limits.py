@@ -1,0 +1,294 @@
+"""Concurrency and rate limits: their values and arithmetic.
+
+A limit has a *gate*: the name that all jobs under it share in a store. A concurrency gate is open
+while fewer than ``amount`` of its jobs run. A rate gate uses the generic cell rate algorithm
+(GCRA). Its only state is the theoretical arrival time of the next job, and a job may start up to
+``burst - 1`` intervals before that.
+"""
+
+from __future__ import annotations
+
+import re
+import string
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Literal
+
+import msgspec
+
+from taskmq.base.units import Seconds, convert_durations, initially
+from taskmq.base.validation import count, positive
+from taskmq.errors import ConfigError
+
+__all__ = [
+    "KEY_PREFIX",
+    "MERGING_KEYS",
+    "Capacity",
+    "Fair",
+    "Limit",
+    "Rate",
+    "RateScope",
+    "Unique",
+    "UniqueUntil",
+    "check_rate",
+    "check_template",
+    "concurrency_gate",
+    "entry_name",
+    "following",
+    "opens_at",
+    "ordered_limit",
+    "rate_of",
+    "render",
+    "room",
+    "template_names",
+    "without_lengths",
+]
+
+UNITS = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
+RATE = re.compile(r"\s*(\d+)\s*(?:/|per\s)\s*([smhd]|(?:sec|second|min|minute|hr|hour|day)s?)\s*")
+DEFAULT_BURST_SECONDS = 0.1
+"""The default burst, in seconds of the rate: enough for batching."""
+MAX_KEY_LENGTH = 500
+MERGING_KEYS = ("unique", "dedup")
+"""The options whose keys drop a call, so that different values must never give the same key."""
+LENGTHS = re.compile(r" #lengths(:\d+)+$")
+
+RateScope = Literal["fleet", "worker"]
+"""Where a rate is enforced: in the store for all workers, or in each worker separately."""
+UniqueUntil = Literal["started", "finished"]
+"""How long a job absorbs further calls with its unique key."""
+
+
+class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
+    """``concurrency``: at most ``amount`` jobs with this key run at once. ``rate``: at most
+    ``amount`` start in ``per`` seconds, ``burst`` of them at once after a pause."""
+
+    kind: Literal["concurrency", "rate"]
+    key: str
+    amount: int = 1
+    per: float = 0.0
+    burst: int = 1
+    ordered: bool = False
+    """The key's ordered jobs run in the order of their submits. It needs a concurrency limit of 1
+    that is the first of its job's limits."""
+    hold: bool = False
+    """As a dead letter, the ordered job keeps its place."""
+    child: bool = False
+    """A running job has added the ordered job, so an earlier job of the key may depend on it."""
+    parent: str = ""
+    """The id of that job, if it or an ancestor has the key. Its children have their own order."""
+
+    def __post_init__(self) -> None:
+        if self.amount < 1 or self.burst < 1 or (self.kind == "rate" and not self.per > 0):
+            raise ValueError(f"invalid limit: {self.amount} per {self.per} s, burst {self.burst}")
+        if self.ordered and (self.kind, self.amount) != ("concurrency", 1):
+            raise ValueError("invalid limit: only a concurrency limit of 1 can be ordered")
+
+    @property
+    def gate(self) -> str:
+        """The name shared by all jobs under this limit."""
+        return f"{self.kind}:{self.key}"
+
+    @property
+    def order_gate(self) -> str:
+        """The gate that holds an ordered job until it is the first of its key."""
+        return f"order:{self.parent}:{self.key}"
+
+    @property
+    def interval(self) -> float:
+        """Seconds between evenly spaced jobs."""
+        return self.per / self.amount
+
+
+class Capacity(msgspec.Struct, frozen=True):
+    """The maximum number of waiting jobs in a queue, and the overflow policy."""
+
+    limit: int
+    overflow: Literal["reject", "drop_oldest"] = "reject"
+
+
+class Fair(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A job's fair-queueing key and its weight."""
+
+    key: str
+    weight: float = 1.0
+
+
+class Unique(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A job's unique key. With ``debounce``, a call replaces the waiting job, and delays it until
+    that job's ``deadline`` at most."""
+
+    key: str
+    until: UniqueUntil = "started"
+    debounce: bool = False
+    deadline: float | None = None
+    excluded: tuple[str, ...] = ()
+    """The ids of jobs that the call must not be merged into, such as its own caller."""
+    result_ttl: float | None = None
+    """Set if the call keeps its result for another time than its task does; 0 if it keeps none. The
+    call is then merged only with calls that have the same value."""
+
+
+def concurrency_gate(limits: Iterable[Limit]) -> str | None:
+    """The gate of the concurrency limit among ``limits``, if any."""
+    return next((limit.gate for limit in limits if limit.kind == "concurrency"), None)
+
+
+def ordered_limit(limits: Sequence[Limit]) -> Limit | None:
+    """The ordered limit among a job's ``limits``, if any."""
+    return limits[0] if limits and limits[0].ordered else None
+
+
+# -- the arithmetic of a rate --------------------------------------------------------------------
+
+
+def opens_at(limit: Limit, until: float) -> float:
+    """When a rate gate admits the next job. ``until`` is its theoretical arrival time."""
+    return until - (limit.burst - 1) * limit.interval
+
+
+def room(limit: Limit, until: float, now: float) -> int:
+    """How many jobs a rate gate would let pass now."""
+    early = now - opens_at(limit, until)
+    return 0 if early < 0 else min(limit.burst, int(early / limit.interval) + 1)
+
+
+def following(limit: Limit, until: float, now: float) -> float:
+    """The theoretical arrival time after one more job is admitted."""
+    return max(until, now) + limit.interval
+
+
+# -- parsing -------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Rate:
+    """At most ``amount`` evenly spaced starts in ``per`` seconds.
+
+    After an idle period, ``burst`` jobs may start at once. The default is a tenth of a second's
+    worth, and at least 1. Raises `ConfigError`.
+
+    >>> Rate.parse("100/m") == Rate(100, per=60.0)
+    True
+    """
+
+    amount: int
+    per: Seconds = initially(1.0)
+    burst: int | None = None
+
+    def __post_init__(self) -> None:
+        convert_durations(self, "per", label="Rate.")
+        count("Rate.amount", self.amount)
+        positive("Rate.per", self.per)
+        if self.burst is not None:
+            count("Rate.burst", self.burst)
+
+    @classmethod
+    def parse(cls, text: str, name: str = "rate") -> Rate:
+        """A rate as text: ``10/s``, ``100/m``, ``5/hour``, ``1000/d``. Raises `ConfigError`."""
+        match = RATE.fullmatch(text)
+        if match is None or int(match[1]) < 1:
+            raise ConfigError(
+                f"{name} must be like '10/s', '100/m', '5/h' or '1000/d', or a Rate, got {text!r}"
+            )
+        return cls(int(match[1]), UNITS[match[2][0]])
+
+    def limit(self, key: str) -> Limit:
+        """The `Limit` for a job with this key."""
+        burst = self.burst or max(1, int(self.amount / self.per * DEFAULT_BURST_SECONDS))
+        return Limit("rate", key, self.amount, self.per, burst)
+
+
+def rate_of(rate: str | Rate) -> Rate:
+    """Convert an already validated rate to a `Rate`."""
+    return Rate.parse(rate) if isinstance(rate, str) else rate
+
+
+def check_rate(name: str, value: object) -> None:
+    """A rate, as text or as a `Rate`."""
+    if isinstance(value, str):
+        Rate.parse(value, name)
+    elif not isinstance(value, Rate):
+        raise ConfigError(f"{name} must be like '100/m', or a Rate, got {value!r}")
+
+
+# -- keys from arguments -------------------------------------------------------------------------
+
+
+def template_names(template: str) -> list[str]:
+    """The arguments that a template names, e.g. ``user_id`` in ``"user:{user_id}"``."""
+    fields = [field for _, field, _, _ in string.Formatter().parse(template) if field is not None]
+    return [re.split(r"[.\[]", field, maxsplit=1)[0] for field in fields]
+
+
+def check_template(name: str, value: object) -> None:
+    """Validate a template: text with argument names in braces."""
+    try:
+        if not isinstance(value, str) or not value:
+            raise ValueError
+        if all(argument.isidentifier() for argument in template_names(value)):
+            return
+    except ValueError:
+        pass
+    raise ConfigError(
+        f"{name} must be text with arguments by name, such as 'user:{{user_id}}', got {value!r}"
+    )
+
+
+def render(
+    name: str,
+    template: str,
+    arguments: Mapping[str, object],
+    *,
+    is_merging: bool = False,
+    formatter: string.Formatter | None = None,
+) -> str:
+    """The key that a template gives for some arguments. ``is_merging``: it is one of the
+    `MERGING_KEYS`. Raises `ConfigError`."""
+
+    def fill(text: str) -> str:
+        return formatter.vformat(text, (), arguments) if formatter else text.format_map(arguments)
+
+    try:
+        key = fill(template)
+        values = [(fill(field), text) for field, text in _inner_fields(template) if is_merging]
+    except Exception as error:
+        wrong = f"{type(error).__name__}: {error}"
+        raise ConfigError(f"{name}={template!r} does not fit the arguments: {wrong}") from None
+    if not 0 < len(key) <= MAX_KEY_LENGTH:
+        raise ConfigError(
+            f"{name}={template!r} gives a key of {len(key)} characters; "
+            f"the length must be 1 to {MAX_KEY_LENGTH}"
+        )
+    # "{a}:{b}" gives "1:2:3" in two ways. The one that splits at the first ":" keeps the plain key.
+    if all((value + text).find(text) == len(value) for value, text in values):
+        return key
+    return f"{key} #lengths:{':'.join(str(len(value)) for value, _ in values)}"
+
+
+def without_lengths(key: str) -> str:
+    """A key without the suffix that `render` adds to an ambiguous one."""
+    return LENGTHS.sub("", key)
+
+
+@lru_cache(maxsize=1000)
+def _inner_fields(template: str) -> tuple[tuple[str, str], ...]:
+    """Each field of a template but the last, with the text up to the next field."""
+    fields: list[tuple[str, str]] = []
+    for text, name, spec, conversion in string.Formatter().parse(template):
+        if fields:
+            fields[-1] = fields[-1][0], fields[-1][1] + text
+        if name is not None:
+            fields.append((f"{{{name}{f'!{conversion}' if conversion else ''}:{spec}}}", ""))
+    return tuple(fields[:-1])
+
+
+KEY_PREFIX = "taskmq-unique:"
+"""The start of a unique key's name in the store. It is part of the stored format."""
+
+
+def entry_name(task: str, unique: Unique) -> str:
+    """The name of a unique key in the store. Each task has its own keys."""
+    variant = "" if unique.result_ttl is None else f"/{float(unique.result_ttl)}"
+    return f"{KEY_PREFIX}{len(task)}:{task}{variant}:{unique.key}"

@@ -1,1 +1,0 @@
-"""Small helpers that know nothing about jobs: parsing, validation, deadlines and threads."""

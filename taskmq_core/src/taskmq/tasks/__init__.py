@@ -1,0 +1,1 @@
+"""Declare tasks: `Task`, its decorators, registry, middleware and context."""
