@@ -23,6 +23,7 @@ NAMES = {
     "django_beat": "IN_ADMIN installed_rows",
     "django_results": "ChordCounter GroupResult TaskResult",
     "eager": "LEASE OutcomePublisher SkippingClock WORKER",
+    "lazy_app": "LazyApp LazyRuntime",
     "logs": "LogFile",
     "processes": "spec_of",
     "pyinstaller": "data_files hook_dirs modules",
@@ -34,11 +35,10 @@ NAMES = {
     "steps": "Journal Transaction atomic_block encode_value send_signal within_limit",
     "tasks": """
         AfterCommit BUILTIN_TASKS ChainResult DELIVER_OUTCOME ForeignJobs FrontEnd FunctionTask
-        HOOKS LOAD_HOOKS NamedTask POLICY Runtime STEP_TASKS TaskBase WaiterThread active_context
-        adopter
-        apply_default_base batch_policy_of bind celery_jobs check_arguments declared_batch_policy
-        find_app is_defined_again is_free_for limits_of_call set_adopter task_of timed_out unowned
-        unreachable with_current_limits
+        HOOKS LOAD_HOOKS POLICY Runtime STEP_TASKS TaskBase TaskByName WaiterThread active_context
+        adopter apply_default_base batch_policy_of bind celery_jobs check_arguments
+        declared_batch_policy find_app is_defined_again is_free_for limits_of_call set_adopter
+        task_of timed_out unowned unreachable with_current_limits
     """,
     "tracing": """
         FlushSpans MaskedCall MaskedEnvelope MaskedJob SubmitTracing job_attributes record_error
@@ -66,6 +66,7 @@ def test_the_interface_has_only_the_listed_names():
 
 def test_a_front_end_uses_each_listed_name():
     paths = [*TOP.glob("taskmq_celery/src/**/*.py"), *ENGINE.glob("compat/*.py")]
+    paths.append(ENGINE / "integrations" / "django" / "lazy_app.py")
     texts = (text for text in map(Path.read_text, paths) if "taskmq.frontend" in text)
     words = {word for text in texts for word in re.findall(r"\w+", text)}
     assert set(" ".join(NAMES.values()).split()) - words == set()

@@ -19,7 +19,7 @@ from .client.async_submit import runs_blocking_code, submit_on_loop
 from .client.enqueue import store_jobs
 from .client.extension_points import LOAD_HOOKS
 from .client.front_end import FrontEnd, front_end_class_of
-from .client.named_calls import MAX_NAMES, NamedTask
+from .client.named_calls import MAX_NAMES, TaskByName
 from .client.results.result import Result
 from .client.runtime import Runtime
 from .codec import Codec, CodecRegistry
@@ -125,7 +125,7 @@ class App(TaskRegistration, QueueOperations):
         """The jobs that have failed for good."""
         self.plugins: Plugins = runtime.plugins
         """The app's plugins; see `load_plugins`."""
-        self._named_tasks: dict[str, NamedTask] = {}  # making one costs more than a submit
+        self._named_tasks: dict[str, TaskByName] = {}  # making one costs more than a submit
         self._adopts = adopt
         self._base = base
         self._setup = setup
@@ -298,7 +298,7 @@ class App(TaskRegistration, QueueOperations):
         """
         task = self.tasks.find(name)
         if task is None and (task := self._named_tasks.get(name)) is None:
-            task = NamedTask(name)
+            task = TaskByName(name)
             binding.bind(task, self)
             if len(self._named_tasks) >= MAX_NAMES:
                 self._named_tasks.clear()

@@ -34,7 +34,7 @@ from taskmq.jobs.task_options import TASK_OPTIONS
 from taskmq.jobs.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
 
 from .job_limits import dedup_of, limits_of_call
-from .named_calls import DeclarationCache, DeclaredTask, NamedTask, StandIn
+from .named_calls import DeclarationCache, DeclaredRules, TaskByName, TaskFromDeclaration
 from .unique_calls import unique_of
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ class EnvelopeBuilder:
         while start < count:
             first, stop = calls[start], start + 1
             task, options, workflow = first.task, first.with_, first.workflow
-            if not depends_on_arguments(task.policy) and type(task) is not NamedTask:
+            if not depends_on_arguments(task.policy) and type(task) is not TaskByName:
                 run_if, fail_fast = first.run_if, first.fail_fast
                 takes_results = _takes_results(first)
                 while stop < count:
@@ -216,7 +216,7 @@ class EnvelopeBuilder:
 
     def prepared(self, call: Call[Any], now: float) -> Call[Any]:
         """See `Runtime.prepared`."""
-        if type(call.task) is NamedTask:
+        if type(call.task) is TaskByName:
             return call
         pattern = self.pattern_of(call, now)
         return replace(call, pattern=pattern) if _is_cacheable(pattern) else call
@@ -232,7 +232,7 @@ class EnvelopeBuilder:
         if known is not None and known.policy is task.policy and known.options is options:
             return known
         pattern = self.pattern_of(call, now)
-        if is_plain and _is_cacheable(pattern) and type(task) is not NamedTask:
+        if is_plain and _is_cacheable(pattern) and type(task) is not TaskByName:
             if len(self._patterns) >= MAX_PATTERNS:
                 self._patterns.clear()
             self._patterns[task.name] = pattern
@@ -240,7 +240,7 @@ class EnvelopeBuilder:
 
     def without_io(self, call: Call[T], now: float) -> Call[T] | None:
         """The call in a form that `seal` needs no store for, or ``None`` if there is none."""
-        if type(call.task) is not NamedTask:
+        if type(call.task) is not TaskByName:
             return call
         if (declared := self._declarations.cached(call.task.name)) is None:
             return None
@@ -250,13 +250,13 @@ class EnvelopeBuilder:
 
     def pattern_of(self, call: Call[Any], now: float) -> Pattern:
         """The envelope fields of a call, apart from its id and arguments."""
-        if type(call.task) is not NamedTask:
+        if type(call.task) is not TaskByName:
             return self._pattern_of_task(call, now)
         if call.pattern is not None and call.pattern.options is call.with_:  # see `without_io`
             return call.pattern
         return self._pattern_by_name(call, self._declarations.get(call.task.name), now)
 
-    def _pattern_by_name(self, call: Call[Any], declared: DeclaredTask, now: float) -> Pattern:
+    def _pattern_by_name(self, call: Call[Any], declared: DeclaredRules, now: float) -> Pattern:
         try:
             pattern = self._pattern_of_task(declared.apply(call), now)
         except ConfigError:  # ``unique`` excludes ``after``, and an ``expires`` within the debounce
@@ -270,7 +270,11 @@ class EnvelopeBuilder:
         queue = options.queue or policy.queue or config.default_queue
         declared = config.queues.get(queue)
         limits, fair = limits_of_call(call, queue, declared)
-        if declared is None and type(task) is StandIn and (rules := task.queues.get(queue)):
+        if (
+            declared is None
+            and type(task) is TaskFromDeclaration
+            and (rules := task.queues.get(queue))
+        ):
             limits += rules.limits
             fair = fair and replace(fair, weight=rules.fair_weights.get(fair.key, 1.0))
         dedup = None
@@ -378,7 +382,7 @@ def _or(value: T | None, default: T) -> T:
 
 
 def _check_of(call: Call[Any]) -> ArgumentCheck:
-    if type(call.task) in (NamedTask, StandIn):
+    if type(call.task) in (TaskByName, TaskFromDeclaration):
         return UNKNOWN_PARAMETERS
     return call.task._taskmq_spec.type_check or UNANNOTATED_ARGUMENTS
 

@@ -35,7 +35,7 @@ from taskmq.transport.documents.declarations import (
 
 from .job_limits import final_arguments
 
-__all__ = ["MAX_NAMES", "DeclarationCache", "DeclaredTask", "NamedTask", "StandIn"]
+__all__ = ["MAX_NAMES", "DeclarationCache", "DeclaredRules", "TaskByName", "TaskFromDeclaration"]
 
 R = TypeVar("R")
 
@@ -53,14 +53,14 @@ UNUSED_TEMPLATE = "{key}"
 """Stands for a template in a policy. Each call gets its key as an option."""
 
 
-class NamedTask(FunctionTask[..., Any]):
+class TaskByName(FunctionTask[..., Any]):
     """The task of a call by name, before its declaration has been looked up."""
 
     def __init__(self, name: str) -> None:
         super().__init__(_any_arguments, name=name)
 
 
-class StandIn(FunctionTask[..., Any]):
+class TaskFromDeclaration(FunctionTask[..., Any]):
     """A task with the rules that a worker has declared."""
 
     def __init__(self, name: str, policy: TaskPolicy, queues: Mapping[str, QueueRules]) -> None:
@@ -72,7 +72,7 @@ def _any_arguments(*args: object, **kwargs: object) -> None:
     """The signature of a task that runs elsewhere."""
 
 
-class DeclaredTask:
+class DeclaredRules:
     """One declaration. Raises `ConfigError` if it is invalid. With ``is_postponed``, calls get only
     the queue, and leave the other rules to a worker."""
 
@@ -85,8 +85,8 @@ class DeclaredTask:
         self._templates = {
             option: self._options[option] for option in RULE_OPTIONS if option in self._options
         }
-        self._stand_ins: dict[frozenset[str], StandIn] = {}
-        self.is_ordered = self._stand_in(frozenset()).policy.ordered
+        self._tasks: dict[frozenset[str], TaskFromDeclaration] = {}
+        self.is_ordered = self._task_without(frozenset()).policy.ordered
 
     def apply(self, call: Call[R], without: str | None = None) -> Call[R]:
         """The call with the declared rules. A rule whose key cannot be computed here is left to a
@@ -108,21 +108,21 @@ class DeclaredTask:
             left_out.add("expires")
         return msgspec.structs.replace(
             call,
-            task=self._stand_in(frozenset(left_out)),
+            task=self._task_without(frozenset(left_out)),
             with_=call.with_.changed(keys) if keys else call.with_,
             scope_headers=scope,
             pending_rules=pending,
         )
 
-    def _stand_in(self, left_out: frozenset[str]) -> StandIn:
-        if left_out not in self._stand_ins:
+    def _task_without(self, left_out: frozenset[str]) -> TaskFromDeclaration:
+        if left_out not in self._tasks:
             options = dict(self._options)
             options.update(dict.fromkeys(self._templates, UNUSED_TEMPLATE))
             unused = {name for key in left_out for name in RULE_OPTIONS.get(key, (key,))}
             used = {k: v for k, v in options.items() if k not in unused}
             policy = TaskPolicy(queue=self._queue, **used)
-            self._stand_ins[left_out] = StandIn(self._name, policy, self._queues)
-        return self._stand_ins[left_out]
+            self._tasks[left_out] = TaskFromDeclaration(self._name, policy, self._queues)
+        return self._tasks[left_out]
 
     def _key(self, option: str, template: str, call: Call[Any]) -> str | None:
         parameters = () if self._rules is None else self._rules.parameters
@@ -169,7 +169,7 @@ FORMATTER = _KeyFormatter()
 
 
 class _Entry(NamedTuple):
-    task: DeclaredTask
+    task: DeclaredRules
     is_stored: bool
     until: float
 
@@ -186,16 +186,16 @@ class DeclarationCache:
         self._works_in_outages = config.spool is not None or config.outbox is not None
         self._entries: dict[str, _Entry] = {}
 
-    def cached(self, name: str) -> DeclaredTask | None:
+    def cached(self, name: str) -> DeclaredRules | None:
         """The task's declaration, unless that has to be read. It does no I/O."""
         entry = self._entries.get(name)
         return entry.task if entry is not None and time.monotonic() < entry.until else None
 
-    def get(self, name: str) -> DeclaredTask:
+    def get(self, name: str) -> DeclaredRules:
         """The task's declaration, which has no rules if there is none."""
         if (task := self.cached(name)) is not None:
             return task
-        last = self._entries.get(name) or _Entry(DeclaredTask(name, Declaration()), False, 0.0)
+        last = self._entries.get(name) or _Entry(DeclaredRules(name, Declaration()), False, 0.0)
         is_final = False
         try:
             was_missing = name in self._entries and not last.is_stored
@@ -213,7 +213,7 @@ class DeclarationCache:
         entry = self._entries[name] = _Entry(task or last.task, is_stored, time.monotonic() + age)
         return entry.task
 
-    def _read(self, name: str, *, was_missing: bool) -> tuple[DeclaredTask | None, bool]:
+    def _read(self, name: str, *, was_missing: bool) -> tuple[DeclaredRules | None, bool]:
         """The declaration, and whether calls can apply it themselves. They cannot while they would
         overtake earlier calls that still wait for their rules."""
         with without_retries(), within(self._timeout):
@@ -222,7 +222,7 @@ class DeclarationCache:
             if store is None or not found:
                 return None, False
             declaration = msgspec.json.decode(found[0].data, type=Declaration)
-            task = DeclaredTask(name, declaration)
+            task = DeclaredRules(name, declaration)
             if was_missing and task.is_ordered and any(jobs_with_pending_rules(store, name)):
-                return DeclaredTask(name, declaration, is_postponed=True), False
+                return DeclaredRules(name, declaration, is_postponed=True), False
         return task, True

@@ -36,7 +36,7 @@ from taskmq.transport import (
 from taskmq.transport.documents.declarations import DEFAULT_QUEUE, copy_id, jobs_with_pending_rules
 
 from .capability_checks import check_jobs
-from .named_calls import StandIn
+from .named_calls import TaskFromDeclaration
 from .task_declarations import DEFAULT_POLICY
 
 if TYPE_CHECKING:
@@ -128,7 +128,7 @@ def with_arguments(
     """The envelope with the results of its dependencies among its arguments, for a copy that has no
     dependencies. Raises `EncodeError`."""
     codec = None if envelope.codec in BUILT_IN else envelope.codec
-    task = StandIn(envelope.task, DEFAULT_POLICY, {})
+    task = TaskFromDeclaration(envelope.task, DEFAULT_POLICY, {})
     sealed = runtime.seal(
         Call(task, tuple(args), kwargs, Options(codec=codec)), envelope.enqueued_at
     )

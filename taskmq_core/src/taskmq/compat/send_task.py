@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from taskmq import App, Task
 from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.call import Call, Options
-from taskmq.frontend.tasks import NamedTask
+from taskmq.frontend.tasks import TaskByName
 
 from .async_result import AsyncResult, view_of
 from .call_options import native_options
@@ -53,7 +53,7 @@ def _without_task_options(app: ConvertedApp, call: Call[Any]) -> Call[Any]:
     name, policy, given = call.task.name, call.task.policy, call.with_
     if not follows_5_6(app.conf, Choice.SEND_TASK_OPTIONS):
         return call
-    routed = app.routing.apply(Call(NamedTask(name), call.args, call.kwargs, given)).with_
+    routed = app.routing.apply(Call(TaskByName(name), call.args, call.kwargs, given)).with_
     call = call.options(
         queue=routed.queue or app.config.default_queue, priority=routed.priority or 0
     )

@@ -4,7 +4,7 @@ from taskmq.client.extension_points import LOAD_HOOKS
 from taskmq.client.foreign_jobs import ForeignJobs
 from taskmq.client.front_end import AfterCommit, FrontEnd, celery_jobs
 from taskmq.client.job_limits import limits_of_call, with_current_limits
-from taskmq.client.named_calls import NamedTask
+from taskmq.client.named_calls import TaskByName
 from taskmq.client.results.chain_result import ChainResult
 from taskmq.client.results.result_watcher import WaiterThread, timed_out, unreachable
 from taskmq.client.runtime import Runtime
@@ -30,9 +30,9 @@ __all__ = [
     "ForeignJobs",
     "FrontEnd",
     "FunctionTask",
-    "NamedTask",
     "Runtime",
     "TaskBase",
+    "TaskByName",
     "WaiterThread",
     "active_context",
     "adopter",

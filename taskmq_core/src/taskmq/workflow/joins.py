@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq.call import Call
-from taskmq.client.named_calls import NamedTask
+from taskmq.client.named_calls import TaskByName
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq.jobs.envelope import Dependency, RunIf
 from taskmq.steps.internal_jobs import TOP_PRIORITY
@@ -111,7 +111,7 @@ def _keeps_result(node: Node) -> bool:
     is_stored = task.policy.store_result if options.store_result is None else options.store_result
     config = task._taskmq_app().config
     return (
-        type(task) is not NamedTask
+        type(task) is not TaskByName
         and (config.store_results and is_stored is not False)
         and (ttl is None or ttl >= config.result_ttl)
     )

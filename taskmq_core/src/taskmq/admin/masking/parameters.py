@@ -30,14 +30,14 @@ class NamesArguments(Protocol):
     def named_signature(self) -> inspect.Signature: ...
 
 
-class DeclaredTask(Protocol):
+class TaskWithSignature(Protocol):
     @property
     def _taskmq_spec(self) -> NamesArguments: ...
 
 
 class TaskLookup(Protocol):
     @property
-    def find(self) -> Callable[[str], DeclaredTask | None]: ...
+    def find(self) -> Callable[[str], TaskWithSignature | None]: ...
     def names(self) -> Sequence[str]: ...
 
 
