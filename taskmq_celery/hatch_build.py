@@ -18,10 +18,6 @@ from hatchling.plugin.manager import PluginManager
 SHIM = Path(__file__).resolve().parent
 TOP = SHIM.parent
 PACKAGES = (
-    TOP / "taskmq_core" / "src" / "_taskmq_first_use.py",
-    TOP / "taskmq_core" / "src" / "_taskmq_late_binding.py",
-    TOP / "taskmq_core" / "src" / "taskmq.base.celery.releases",
-    TOP / "taskmq_core" / "src" / "_taskmq_signatures.py",
     TOP / "taskmq_core" / "src" / "taskmq",
     SHIM / "src" / "taskmq_celery",
     SHIM / "src" / "celery",

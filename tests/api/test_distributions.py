@@ -84,40 +84,9 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Wheel]:
 @pytest.mark.parametrize(
     ("name", "packages"),
     [
-        (
-            "taskmq-py",
-            {
-                "_taskmq_first_use.py",
-                "_taskmq_late_binding.py",
-                "taskmq.base.celery.releases",
-                "_taskmq_signatures.py",
-                "taskmq",
-            },
-        ),
-        (
-            "taskmq-celery",
-            {
-                "_taskmq_first_use.py",
-                "_taskmq_late_binding.py",
-                "taskmq.base.celery.releases",
-                "_taskmq_signatures.py",
-                "celery",
-                "taskmq",
-                "taskmq_celery",
-            },
-        ),
-        (
-            "celery",
-            {
-                "_taskmq_first_use.py",
-                "_taskmq_late_binding.py",
-                "taskmq.base.celery.releases",
-                "_taskmq_signatures.py",
-                "celery",
-                "taskmq",
-                "taskmq_celery",
-            },
-        ),
+        ("taskmq-py", {"taskmq"}),
+        ("taskmq-celery", {"celery", "taskmq", "taskmq_celery"}),
+        ("celery", {"celery", "taskmq", "taskmq_celery"}),
         ("taskmq-migrate", {"taskmq_migrate"}),
     ],
 )

@@ -79,7 +79,7 @@ def test_the_hooks_list_every_module_and_data_file(monkeypatch):
 
     for path in FILES:
         name = ".".join(path.with_suffix("").parts).removesuffix(".__init__")
-        if not name.startswith(("_taskmq_", *pyinstaller.NOT_BUNDLED)):
+        if not name.startswith(pyinstaller.NOT_BUNDLED):
             assert name in modules if path.suffix == ".py" else path in data
     assert {"kombu.transport.redis", "plugin of taskmq.transports"} <= modules
 

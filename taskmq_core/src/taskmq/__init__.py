@@ -7,31 +7,12 @@
 >>> send.delay("a@b.com").get(timeout=10)
 """
 
+import sys as _sys
 from importlib import import_module as _import_module
 from importlib.util import find_spec as _find_spec
 from typing import TYPE_CHECKING
 
-from . import integrations
 from .client import extension_points as _extension_points
-from .errors import (
-    ConfigError,
-    HardTimeLimit,
-    IdempotencyConflict,
-    JobExpired,
-    JobFinished,
-    JobRevoked,
-    JobSkipped,
-    MessageTooLarge,
-    RemoteError,
-    ResultError,
-    ResultTimeout,
-    SignalTimeout,
-    SoftTimeLimit,
-    StepError,
-    TaskmqError,
-    TransportError,
-    UnknownJob,
-)
 
 if TYPE_CHECKING:
     from contextlib import ExitStack as _ExitStack
@@ -45,6 +26,26 @@ if TYPE_CHECKING:
     from .client.runtime import Runtime as _Runtime
     from .client.store_access import EagerMode as _EagerMode
     from .config import Config, QueueConfig
+    from .errors import (
+        ConfigError,
+        HardTimeLimit,
+        IdempotencyConflict,
+        JobExpired,
+        JobFinished,
+        JobRevoked,
+        JobSkipped,
+        MessageTooLarge,
+        RemoteError,
+        ResultError,
+        ResultTimeout,
+        SignalTimeout,
+        SoftTimeLimit,
+        StepError,
+        TaskmqError,
+        TransportError,
+        UnknownJob,
+    )
+    from .events import EventSink as _EventSink
     from .hooks import WorkerHook as _WorkerHook
     from .jobs.envelope import Dependency, Envelope
     from .jobs.limits import Rate
@@ -135,32 +136,95 @@ def _embed_scheduler(app: "App", stack: "_ExitStack") -> "_WorkerHook":
     return scheduler
 
 
+def _manage_django_connections(app: "App") -> None:
+    if (loaded := _sys.modules.get("django.apps")) is not None and loaded.apps.ready:
+        from .integrations.django.connections import manage_connections
+
+        manage_connections(app)
+
+
+def _attach_sentry(app: "App") -> bool:
+    try:
+        from .integrations.sentry import attach
+    except ImportError as error:
+        import logging
+
+        logger = logging.getLogger("taskmq.app")
+        logger.warning("reporting jobs to Sentry needs sentry-sdk 2 or 3: %s", error)
+        return True
+    return attach(app)
+
+
+def _otel_sink() -> "_EventSink":
+    from .base.imports import requiring
+
+    with requiring("opentelemetry-api"):
+        from .observability.otel import OtelEventSink
+    return OtelEventSink()
+
+
+def _metrics_server(config: "Config", stack: "_ExitStack") -> "_WorkerHook | None":
+    if config.metrics is None:
+        return None
+    from .base.imports import requiring
+
+    with requiring("prometheus-client"):
+        from .observability.prometheus import MetricsServer
+    server = MetricsServer(str(config.metrics))
+    stack.callback(server.close)
+    return server
+
+
+# Each function imports its part only when the program needs it.
+_extension_points.LOAD_HOOKS.append(_manage_django_connections)
+_extension_points.SENTRY_HOOKS.append(_attach_sentry)
+_extension_points.NAMED_SINKS["otel"] = _otel_sink
+_extension_points.RUN_HOOKS.append(_metrics_server)
 _extension_points.EAGER_MODE.append(_start_eager_mode)
 _extension_points.SCHEDULER.append(_embed_scheduler)
 
 _EXPORTS = {
     "admin.dead_letters": ("DeadLetterBox",),
     "app": ("App", "task"),
-    "tasks.batching": ("batch", "current_batch"),
-    "call": ("Call", "Options", "TaskWithOptions"),
     "base.clock": ("Clock",),
-    "config": ("Config", "QueueConfig"),
-    "tasks.context": ("TaskContext", "current_app", "current_task"),
     "base.durations": ("Duration",),
+    "call": ("Call", "Options", "TaskWithOptions"),
+    "client.results.result": ("Result", "TaskHandle"),
+    "config": ("Config", "QueueConfig"),
+    "errors": (
+        "ConfigError",
+        "HardTimeLimit",
+        "IdempotencyConflict",
+        "JobExpired",
+        "JobFinished",
+        "JobRevoked",
+        "JobSkipped",
+        "MessageTooLarge",
+        "RemoteError",
+        "ResultError",
+        "ResultTimeout",
+        "SignalTimeout",
+        "SoftTimeLimit",
+        "StepError",
+        "TaskmqError",
+        "TransportError",
+        "UnknownJob",
+    ),
     "jobs.envelope": ("Dependency", "Envelope"),
-    "tasks.injection": ("INJECTED",),
-    "tasks.middleware": ("Middleware", "Run"),
-    "transport.wrappers": ("StoreWrapper",),
     "jobs.limits": ("Rate",),
     "jobs.policy": ("TaskPolicy",),
-    "transport.documents.progress": ("Progress",),
-    "records": ("Failure", "JobRecord"),
-    "client.results.result": ("Result", "TaskHandle"),
     "jobs.retry": ("Retry",),
+    "records": ("Failure", "JobRecord"),
     "states": ("TRANSITIONS", "JobState"),
     "steps.methods": ("Signal",),
+    "tasks.batching": ("batch", "current_batch"),
+    "tasks.context": ("TaskContext", "current_app", "current_task"),
+    "tasks.injection": ("INJECTED",),
+    "tasks.middleware": ("Middleware", "Run"),
     "tasks.task": ("Task",),
     "transport": ("Transport",),
+    "transport.documents.progress": ("Progress",),
+    "transport.wrappers": ("StoreWrapper",),
 }
 """These are imported on first use: a process that only sends Celery messages needs none of them."""
 

@@ -6,10 +6,10 @@ import inspect
 import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from .base.introspection.overrides import check_signatures
-from .client.extension_points import RUN_HOOKS
 from .errors import ConfigError
 from .jobs.deliveries import Outcome
 from .records import Dropped
@@ -17,14 +17,10 @@ from .transport import Delivery, Settlement
 
 if TYPE_CHECKING:
     from .app import App
-    from .worker.monitoring.report import WorkerReport
-else:
-    WorkerReport = Any  # The worker imports this module.
 
 __all__ = [
     "MOST_HELD",
     "PROCESS_HOOKS",
-    "RUN_HOOKS",
     "WorkerHook",
     "WorkerReport",
     "call_hooks",
@@ -40,6 +36,42 @@ Worker: TypeAlias = Any
 
 MOST_HELD = 256
 """The default maximum number of deliveries that a worker holds."""
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerReport:
+    """Counts of the settlements that the store accepted during one run of a worker.
+
+    ``processed`` jobs ran, with any outcome. ``released`` jobs were returned unstarted.
+    ``interrupted`` jobs were stopped at the shutdown timeout and returned to run again.
+    ``abandoned`` jobs are still running in a pool that cannot stop them; they are redelivered
+    when their leases expire, or after `Worker.hand_over`.
+    """
+
+    processed: int = 0
+    succeeded: int = 0
+    failed: int = 0
+    retried: int = 0
+    released: int = 0
+    seconds: float = 0.0
+    abandoned: int = 0
+    interrupted: int = 0
+
+    def __str__(self) -> str:
+        """``3 jobs in 0.5 s: 2 succeeded, 1 failed``"""
+        counts = {
+            "succeeded": self.succeeded,
+            "failed": self.failed,
+            "to be retried": self.retried,
+            "released unstarted": self.released,
+            "interrupted, to run again": self.interrupted,
+            "left running, to run again": self.abandoned,
+        }
+        summary = ", ".join(f"{count:,} {name}" for name, count in counts.items() if count)
+        jobs = "job" if self.processed == 1 else "jobs"
+        return f"{self.processed:,} {jobs} in {self.seconds:.1f} s" + (
+            f": {summary}" if summary else ""
+        )
 
 
 class WorkerHook:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from .codec import Codec
     from .events import EventSink
-    from .payloads import PayloadStore
+    from .transport.payload_store import PayloadStore
 
 __all__ = ["API", "ENTRY_POINT_GROUP", "PREFIX", "Plugins", "open_transport"]
 

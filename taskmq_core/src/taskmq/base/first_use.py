@@ -1,7 +1,4 @@
-"""Set things up on first use, when several threads may get there together.
-
-This module is outside the packages so that ``celery`` can use it without importing the engine.
-"""
+"""Set things up on first use, when several threads may get there together."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Integrations, eager mode and the scheduler register here, so the core need not import them."""
+"""`taskmq` registers upper parts here, such as integrations, so lower ones need not import them."""
 
 from __future__ import annotations
 

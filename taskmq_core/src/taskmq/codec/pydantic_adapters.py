@@ -13,10 +13,9 @@ import pydantic
 from taskmq.base.introspection.signatures import signature_of
 from taskmq.errors import EncodeError
 
-from . import TypeAdapter
 from .plain_json import PLAIN_TYPES, is_plain
 from .standard_types import mapped_state, record_fields
-from .type_adapters import Unset
+from .type_adapters import TypeAdapter, Unset
 
 __all__ = ["MODELS", "VALUES"]
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import enum
+import sys
 import typing
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from types import GenericAlias
 from typing import Any, Literal
 
@@ -20,7 +22,7 @@ from .standard_types import (
     restore_scalar,
 )
 
-__all__ = ["ADAPTER_FINDERS", "TypeAdapter", "TypeAdapters", "Unset"]
+__all__ = ["TypeAdapter", "TypeAdapters", "Unset"]
 
 Unset = Literal["ignore", "list", "omit_none"]
 """What to do about the fields of a model that were never set: nothing, list them in its JSON, or
@@ -61,8 +63,7 @@ STANDARD = (
     TypeAdapter(handles=is_restored_from_text, encode=str, decode=_construct, is_checked=True),
     TypeAdapter(handles=DICT_TYPES.__contains__, encode=dict, decode=_construct, is_checked=True),
 )
-ADAPTER_FINDERS: list[Callable[[type], TypeAdapter | None]] = []
-"""Integrations add to this list. It is searched after an app's own adapters, before `STANDARD`."""
+PYDANTIC_BASES = ("pydantic.main", "pydantic.v1.main")
 
 
 class TypeAdapters:
@@ -87,9 +88,8 @@ class TypeAdapters:
         for adapter in self._adapters:
             if adapter.handles(kind):
                 return adapter
-        for find in ADAPTER_FINDERS:
-            if (found := find(kind)) is not None:
-                return found
+        if (found := _pydantic_adapter(kind)) is not None:
+            return found
         return next((adapter for adapter in STANDARD if adapter.handles(kind)), None)
 
     def decoder(self, hint: Any) -> Callable[[Any], Any] | None:
@@ -137,3 +137,23 @@ def _outer_types(hint: Any) -> list[Any]:
     """The types of an annotation, without those in the fields of records."""
     inner = [each for part in typing.get_args(hint) for each in _outer_types(part)]
     return [typing.get_origin(hint) or hint, *inner]
+
+
+def _pydantic_adapter(kind: type) -> TypeAdapter | None:
+    is_model = any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__[1:])
+    if not is_model and not _is_pydantic_type(kind):
+        return None
+    from .pydantic_adapters import MODELS, VALUES  # it imports pydantic
+
+    return MODELS if is_model else VALUES
+
+
+def _is_pydantic_type(kind: type) -> bool:
+    """Whether pydantic alone knows the class, as with ``AwareDatetime`` and ``HttpUrl``."""
+    if issubclass(kind, enum.Enum) or is_dataclass(kind):
+        return False
+    if kind.__module__ in PYDANTIC_BASES:  # BaseModel itself does not say which model to make
+        return False
+    if (kind.__module__, kind.__name__) == ("pydantic.types", "Json"):  # its values are parsed
+        return False
+    return hasattr(kind, "__get_pydantic_core_schema__") and "pydantic" in sys.modules

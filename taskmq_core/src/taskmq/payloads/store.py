@@ -1,40 +1,19 @@
-"""The `PayloadStore` protocol, and opening a store by URL."""
+"""Open a payload store by its URL."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
 from typing import Protocol
 from urllib.parse import unquote
 
 from taskmq.errors import ConfigError
-from taskmq.transport.payload_store import StoredPayload
+from taskmq.transport.payload_store import PayloadStore, StoredPayload
 
 from .files import FilePayloadStore
 from .names import job_of
 from .remote import FsspecPayloadStore
 
 __all__ = ["PayloadStore", "StoredPayload", "job_of", "open_payload_store"]
-
-
-class PayloadStore(Protocol):
-    """Stores immutable bytes by name.
-
-    Methods block, and are called from several threads and processes. Every failure except a missing
-    name raises `taskmq.errors.PayloadUnavailable`.
-    """
-
-    def put(self, name: str, data: bytes) -> None:
-        """Store the bytes so that they outlive the process. Idempotent."""
-
-    def get(self, name: str) -> bytes | None:
-        """The bytes; ``None`` if there is no such name."""
-
-    def delete(self, names: Sequence[str]) -> None:
-        """Delete payloads, ignoring missing names."""
-
-    def stored(self) -> Iterator[StoredPayload]:
-        """List all payloads, in any order."""
 
 
 class PayloadPlugins(Protocol):

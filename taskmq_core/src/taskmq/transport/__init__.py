@@ -588,7 +588,6 @@ class Transport(
 
 
 # -- Optional members. `taskmq.transport.wrappers` passes each of them on.
-# ---------------------------
 
 ReopenSpec = tuple[str, Any]
 """``module:function`` and its one argument, in plain values: it opens a store a second time."""

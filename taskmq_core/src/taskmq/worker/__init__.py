@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from taskmq.hooks import WorkerHook
+from taskmq.hooks import WorkerHook, WorkerReport
 
 from .monitoring.health import Health
-from .monitoring.report import WorkerReport
 from .runner import Worker
 
 __all__ = ["Health", "Worker", "WorkerHook", "WorkerReport"]

@@ -17,11 +17,11 @@ from taskmq.base.threads.supervision import supervising
 from taskmq.base.units import to_seconds
 from taskmq.base.validation import limits_in_order
 from taskmq.base.worker_names import unique_name
-from taskmq.client.extension_points import SCHEDULER
+from taskmq.client.extension_points import RUN_HOOKS, SCHEDULER
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
-from taskmq.hooks import RUN_HOOKS, WorkerHook, call_start_hooks, check_hook, hooks_of
+from taskmq.hooks import WorkerHook, WorkerReport, call_start_hooks, check_hook, hooks_of
 from taskmq.jobs.limits import Rate, check_rate, rate_of
 from taskmq.pools import Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import ReportsLater, Suspendable
@@ -29,7 +29,6 @@ from taskmq.transport import Delivery, Settlement
 
 from .inbox import Inbox
 from .monitoring.health import Health
-from .monitoring.report import WorkerReport
 from .pool_choice import can_use_processes, default_pool, in_process_pool
 from .session import Session
 

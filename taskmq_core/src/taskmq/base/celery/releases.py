@@ -2,8 +2,6 @@
 
 ``taskmq_replaces`` names the Celery release that a program comes from. Unset, it is the version of
 the installed ``celery`` distribution. No other module compares releases.
-
-This is outside ``taskmq`` because a Celery app needs it before it loads the engine.
 """
 
 from __future__ import annotations
@@ -155,7 +153,7 @@ def _reported_release() -> tuple[int, int]:
 def _parse(text: str) -> tuple[int, int]:
     found = re.fullmatch(r"([1-9])\.([0-9]{1,2})(\.[0-9]\w*)*", text.strip())
     if found is None or (release := (int(found[1]), int(found[2]))) > NEWEST:
-        from taskmq.errors import ConfigError  # loads the engine
+        from taskmq.errors import ConfigError  # a Celery app starts without it
 
         raise ConfigError(
             f"{SETTING} (or {VARIABLE}) must name the Celery release that this program comes from, "

@@ -1,8 +1,7 @@
 """Read a function's signature and annotations on every supported Python.
 
 From Python 3.14 on, an annotation is evaluated when it is read, which fails for a name that is
-imported under ``TYPE_CHECKING``. Here such a name becomes a ``ForwardRef``. This module is outside
-`taskmq`, so that declaring a Celery task does not load the engine.
+imported under ``TYPE_CHECKING``. Here such a name becomes a ``ForwardRef``.
 """
 
 from __future__ import annotations

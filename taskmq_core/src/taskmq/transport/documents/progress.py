@@ -15,8 +15,6 @@ from taskmq.jobs.ids import new_id, random_bits
 from taskmq.transport import Transport
 from taskmq.transport.job_states import states_of
 
-from .progress_schema import progress_schema
-
 __all__ = ["KIND", "Progress", "Report", "copy_for_masking", "delete", "load", "prune", "save"]
 
 KIND = "progress"
@@ -46,7 +44,7 @@ class Progress(msgspec.Struct, frozen=True):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, source: object, handler: object) -> object:
-        return progress_schema(cls)
+        return _pydantic_schema(cls)
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -133,4 +131,23 @@ def _delete(store: Transport, documents: Sequence[Document]) -> None:
 def _deletion(stored: Document) -> DocumentChange:
     return DocumentChange(
         kind=stored.kind, name=stored.name, data=None, revision=new_id(), expected=stored.revision
+    )
+
+
+def _pydantic_schema(kind: type) -> object:
+    """It accepts an instance or a dict, and writes a dict."""
+    from pydantic_core import core_schema as schema  # only pydantic asks for it
+
+    fields = schema.typed_dict_schema(
+        {
+            "state": schema.typed_dict_field(schema.str_schema()),
+            "meta": schema.typed_dict_field(schema.any_schema()),
+            "attempt": schema.typed_dict_field(schema.int_schema()),
+            "at": schema.typed_dict_field(schema.float_schema()),
+        }
+    )
+    return schema.no_info_wrap_validator_function(
+        lambda value, check: value if isinstance(value, kind) else kind(**check(value)),
+        fields,
+        serialization=schema.plain_serializer_function_ser_schema(dict, return_schema=fields),
     )
