@@ -33,6 +33,9 @@ PLANTED = [
     ("no-pickle", "taskmq/planted.py", "import pickle"),
     ("no-pickle", "taskmq/planted.py", "from marshal import loads"),
     ("engine-layers", "taskmq/errors.py", "import taskmq.config"),
+    ("engine-layers", "taskmq/base/planted.py", "import taskmq.jobs.ids"),
+    ("engine-layers", "taskmq/client/planted.py", "import taskmq.execution"),
+    ("task-layers", "taskmq/steps/planted.py", "import taskmq.tasks.context"),
     ("engine-layers", "taskmq/config.py", "import taskmq.app"),
     ("engine-layers", "taskmq/tasks/context.py", "import taskmq.worker"),
     ("engine-layers", "taskmq/app.py", "import taskmq.pools"),
@@ -122,31 +125,25 @@ def imports_at_run_time(package: str, name: str) -> bool:
 
 def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> None:
     adapters_and_edges = (
+        "taskmq.base.celery.start_method",
         "taskmq.cli.web",
-        "taskmq.transports.encryption.cipher",
+        "taskmq.codec.pydantic_adapters",
         "taskmq.integrations",
-        "taskmq.transport.documents.progress_schema",
         "taskmq.observability",
         "taskmq.steps.queries.django",
         "taskmq.steps.queries.sqlalchemy",
-        "taskmq.base.celery.start_method",
         "taskmq.testing.pytest_plugin",
         "taskmq.transactions.django",
         "taskmq.transactions.django_connections",
         "taskmq.transactions.sqlalchemy",
+        "taskmq.transport.documents.progress",
         "taskmq.transports.amqp",
+        "taskmq.transports.encryption.cipher",
         "taskmq.transports.postgres",
         "taskmq.transports.redis",
         "taskmq.web",
     )
-    assert third_party_imports("taskmq", outside=adapters_and_edges) <= {
-        "taskmq.base.first_use",
-        "taskmq.base.late_binding",
-        "taskmq.base.celery.releases",
-        "taskmq.base.introspection.signatures",
-        "msgspec",
-        *NEW_STDLIB,
-    }
+    assert third_party_imports("taskmq", outside=adapters_and_edges) <= {"msgspec", *NEW_STDLIB}
 
 
 NEW_STDLIB = ("annotationlib",)  # Python 3.14
@@ -201,15 +198,7 @@ def test_every_module_listed_as_needing_an_extra_needs_it() -> None:
 def test_a_package_imports_only_what_its_distribution_requires(
     package: str, distribution: str
 ) -> None:
-    ours = {
-        "taskmq.base.first_use",
-        "taskmq.base.late_binding",
-        "taskmq.base.celery.releases",
-        "taskmq.base.introspection.signatures",
-        "celery",
-        "taskmq",
-        "taskmq_celery",
-    }
+    ours = {"celery", "taskmq", "taskmq_celery"}
     required = {
         requirement.name
         for requirement in map(Requirement, requires(distribution) or [])
@@ -242,8 +231,7 @@ def test_a_module_with_a_leading_underscore_is_imported_by_its_own_package_only(
 
 
 def test_no_module_reads_annotations_directly():
-    """Python 3.14 evaluates them then, and may raise. Use
-    `taskmq.base.introspection.signatures.annotations_of`."""
+    """Python 3.14 evaluates them then, and may raise. Use `signatures.annotations_of`."""
     sources = {path: path.read_text() for path in TOP.glob("taskmq_*/src/**/*.py")}
     reads = [
         f"{path}:{node.lineno}"

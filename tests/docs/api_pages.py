@@ -39,7 +39,7 @@ def examples() -> dict[str, str]:
         # `type` finds a proxy's own class, without looking its target up.
         if issubclass(type(each), (type, ModuleType)) or inspect.isfunction(each):
             texts[path] = inspect.cleandoc(each.__doc__ or "")
-    texts["taskmq.INJECTED"] = _docstring_of_variable("taskmq.injection", "INJECTED")
+    texts["taskmq.INJECTED"] = _docstring_of_variable("taskmq.tasks.injection", "INJECTED")
     return {path: text for path, text in texts.items() if ">>>" in text}
 
 

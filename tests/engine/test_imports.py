@@ -77,11 +77,11 @@ OTHERS = {
     "taskmq.cli.schedule_source",
     "taskmq.admin.masking.redaction",
     "taskmq.admin.masking.secrets",
+    "taskmq.client.spool",
     "taskmq.otel",
     "taskmq.payloads",
     "taskmq.pools.aio",
     "taskmq.pools.processes",
-    "taskmq.spool",
     "taskmq.testing",
     "taskmq.workflow",
 }

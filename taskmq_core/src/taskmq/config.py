@@ -293,10 +293,10 @@ class Config:
     publish_timeout: Seconds = initially(5.0)
     """How long a store may take to accept jobs before `TransportUnavailable` is raised."""
     spool: str | None = None
-    """Path of a file that keeps jobs while the store cannot be reached (`taskmq.spool`)."""
+    """Path of a file that keeps jobs while the store cannot be reached (see ``taskmq spool``)."""
     outbox: str | None = None
     """URL of the application's PostgreSQL or SQLite database. Jobs submitted with ``connection=``
-    are written there, and workers relay them to the store (`taskmq.outbox`)."""
+    are written there, and workers relay them to the store."""
     max_message_bytes: Bytes = initially(256 * 1024)
     max_result_bytes: Bytes = initially(64 * 1024 * 1024)
     """A job with a larger result becomes a dead letter, unless results are offloaded."""

@@ -41,7 +41,7 @@ def test_a_thread_in_an_import_waits_less(monkeypatch, tmp_path, request):
     monkeypatch.setattr(first_use, "IMPORT_WAIT", 0)
     monkeypatch.syspath_prepend(tmp_path)
     request.addfinalizer(lambda: sys.modules.pop("takes_the_lock", None))
-    source = "import taskmq.base.first_use\nwith first_use.driver_imports: entered = True"
+    source = "from taskmq.base import first_use\nwith first_use.driver_imports: entered = True"
     (tmp_path / "takes_the_lock.py").write_text(source)
     with ThreadPoolExecutor() as threads, first_use.driver_imports:
         assert threads.submit(importlib.import_module, "takes_the_lock").result(30).entered

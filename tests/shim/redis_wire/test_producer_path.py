@@ -74,7 +74,7 @@ def ask(launcher, redis_url):
 
 def test_celery_messages_need_no_engine(ask):
     modules = ask("celery", "for _ in range(3): add.delay(1, 2)" + MODULES)
-    assert not {"taskmq.app", "taskmq.context", "taskmq.transport"} & set(modules)
+    assert not {"taskmq.app", "taskmq.tasks.context", "taskmq.transport"} & set(modules)
     assert [name for name in modules if name.startswith(WORKER_CODE)] == []
 
 

@@ -74,8 +74,8 @@ class _Log(Protocol):
 
 
 class RunningJob(Protocol):
-    """The part of a job's context that its waits for the store need. `taskmq.context` has this
-    module's variables with the type of the whole context."""
+    """The part of a job's context that its waits for the store need. `taskmq.tasks.context` has
+    this module's variables with the type of the whole context."""
 
     worker: str
     cancelled: bool

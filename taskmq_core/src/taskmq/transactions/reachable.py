@@ -36,7 +36,7 @@ CLOSED_PACKAGES = frozenset(
         *("django", "sqlalchemy", "psycopg_pool", "dbutils"),
     }
 )
-TASK_MODULE = "taskmq.tasks"
+TASK_MODULE = "taskmq.tasks.task"
 """Its objects are the exception: a task may keep a connection as an attribute."""
 LIBRARY_FOLDERS = ("site-packages", "dist-packages")
 OUTSIDE_JOB = frozenset(

@@ -11,7 +11,7 @@ from tests.switched_redis import SwitchedRedis, calls
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.transports.redis import parse, sentinels
-from taskmq.transports.redis.lists import forwarder as list_forwarder
+from taskmq.transports.redis.lists import forwarder
 from taskmq.transports.redis.lists.keys import Watch
 from taskmq.transports.redis.lists.watcher import ListWatcher
 from taskmq.transports.redis.server import Server
@@ -24,7 +24,7 @@ WATCH = Watch(["mail", "other"], [], PATIENCE, placeholder_tag=b"placeholder")
 def group(start_service, monkeypatch):
     monkeypatch.setattr(sentinels, "CHECK_TIMEOUT", PATIENCE)
     monkeypatch.setattr(sentinels, "MAX_ANSWER_AGE", PATIENCE)
-    monkeypatch.setattr(list_forwarder, "MAX_TIME", 600)
+    monkeypatch.setattr(forwarder, "MAX_TIME", 600)
     monkeypatch.setattr(sentinels, "_shared", {})
     group = SwitchedRedis(start_service)
     yield group
@@ -91,7 +91,7 @@ def test_a_backlog_stays_and_each_message_behind_it_moves_once(group, watch):
 
 
 def test_large_messages_move_in_several_batches(group, watch, monkeypatch):
-    monkeypatch.setattr(list_forwarder, "MAX_BATCH_BYTES", 2)
+    monkeypatch.setattr(forwarder, "MAX_BATCH_BYTES", 2)
     group.old.cli("LPUSH", "mail", *"abcdef")
     watch()
     switch(group)
@@ -100,7 +100,7 @@ def test_large_messages_move_in_several_batches(group, watch, monkeypatch):
 
 
 def test_a_long_backlog_is_left_with_a_warning(group, watch, monkeypatch, caplog):
-    monkeypatch.setattr(list_forwarder, "MAX_COMPARED", 2)
+    monkeypatch.setattr(forwarder, "MAX_COMPARED", 2)
     replicate(group, *"abc")
     watch()
     switch(group)
@@ -137,7 +137,7 @@ def test_it_ends_without_a_warning(group, watch, monkeypatch, caplog, end):
     elif end == "crash":
         group.old.kill()
     else:
-        monkeypatch.setattr(list_forwarder, "time", SimpleNamespace(monotonic=lambda: math.inf))
+        monkeypatch.setattr(forwarder, "time", SimpleNamespace(monotonic=lambda: math.inf))
     wait_for(lambda: not is_forwarding())
     assert "cannot move" not in caplog.text
 

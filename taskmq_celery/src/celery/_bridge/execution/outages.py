@@ -17,7 +17,7 @@ from celery._bridge.publishing.republishing import resuming
 from celery._bridge.publishing.route import as_messages, as_steps, is_step, may_repeat
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq.jobs.active_job import active_context  # taskmq.context is slow to import
+from taskmq.jobs.active_job import active_context  # `TaskContext` is slow to import
 from taskmq_celery.execution.shutdown_deadline import (
     ShutdownDeadline,
     can_requeue,

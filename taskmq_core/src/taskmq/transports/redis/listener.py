@@ -6,7 +6,7 @@ listener is woken, and again when it is back, so callers check the store for wha
 
 An unanswered PING reveals a half-open connection. A worker needs none: the script that lists the
 workers every few seconds publishes to the private channel of its process. A worker listens here for
-its queues only if it cannot use RESP3; see list_watcher.py.
+its queues only if it cannot use RESP3; see lists/watcher.py.
 """
 
 from __future__ import annotations
