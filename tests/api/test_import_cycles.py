@@ -9,11 +9,10 @@ from importlinter.api import read_configuration
 
 pytestmark = pytest.mark.unit
 
-MAX_CYCLE = 48
+MAX_CYCLE = 40
 """`App`, `Task`, `Call`, `Result` and the context name each other, so one cycle is unavoidable. To
 keep a module out of it, give it values or a protocol in place of these classes."""
 UPWARD = {
-    ("admin.encrypted_stores", "client.runtime"),
     ("call", "client.results.result"),
     ("client.extension_points", "app"),
     ("client.front_end", "app"),
@@ -28,11 +27,8 @@ UPWARD = {
     ("frontend.django_results", "integrations.django.results.models"),
     ("frontend.pyinstaller", "integrations.pyinstaller"),
     ("hooks", "app"),
-    ("steps.internal_jobs", "client.runtime"),
-    ("steps.signals", "client.runtime"),
     ("tasks.adoption", "app"),
     ("tasks.binding", "app"),
-    ("tasks.binding", "client.runtime"),
     ("tasks.context", "app"),
     ("tasks.context", "client.results.result"),
     ("tasks.registration", "app"),
@@ -40,7 +36,8 @@ UPWARD = {
     ("tasks.task", "app"),
     ("tasks.task", "client.results.result"),
 }
-"""The annotations that name a higher floor. This set may only shrink."""
+"""The imports of a higher floor: annotations, and parts of `frontend` that only the ``celery``
+package loads. This set may only shrink."""
 
 
 @pytest.fixture(scope="module")

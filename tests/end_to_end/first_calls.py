@@ -14,7 +14,7 @@ import time
 import traceback
 
 THREADS = 4
-PAUSES = {"__init__", "bind", "register", "_configure", "_load_config", "find_injected"}
+PAUSES = {"__init__", "bind", "register", "configure", "_load_config", "find_injected"}
 
 
 def celery_calls(url):

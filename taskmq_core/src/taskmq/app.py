@@ -216,7 +216,7 @@ class App(TaskRegistration, QueueOperations):
         """Run ``middleware`` around submits and runs, inside the middleware added before."""
         self._runtime.middleware.add(middleware)
         for each in self.tasks:
-            binding.find_injected(each, self._runtime)
+            binding.find_injected(each, self._runtime.middleware)
 
     def add_hook(self, hook: WorkerHook) -> None:
         """Call ``hook`` for every worker that runs this app's jobs, and for its child processes."""

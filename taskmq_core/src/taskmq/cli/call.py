@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
-from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.masking.redaction import Redaction, load_hook
 from taskmq.base.text import printable
+from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.codec import Payload
 from taskmq.errors import RemoteError, ResultTimeout, UnknownTask
 from taskmq.execution.executor import Executor

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from taskmq import App, Config, ConfigError
 from taskmq.admin.diagnosis import format_duration
-from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.masking.redaction import Redaction, load_hook
 from taskmq.base.text import counted
+from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.codec.decimal_fields import with_decimal_text
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules

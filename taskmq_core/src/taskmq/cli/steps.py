@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import argparse
 
-from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.step_display import ShownStep, ShownSteps
 from taskmq.admin.steps import run_delayed
 from taskmq.base.text import counted
+from taskmq.client.encrypted_stores import refuse_plaintext
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
-from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.base.text import counted
+from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.records import PausedWorkflow
 from taskmq.workflow import (
     InvalidWorkflow,

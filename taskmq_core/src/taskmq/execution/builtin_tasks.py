@@ -45,15 +45,14 @@ def builtin_tasks(runtime: Runtime) -> list[FunctionTask[..., Any]]:
 
 def act_for_job(*args: str, **_from_middleware: Any) -> None:
     """The body of `STEP_TASKS`. Most workers never run one, so the imports are lazy."""
-    from taskmq.steps.internal_jobs import run_internal_job
-
     from .failure_hooks import call_on_failure
+    from .step_jobs import run_step_job
 
     context = current_task()
     if context.task == CALL_ON_FAILURE:
         call_on_failure(context, *args)
     else:
-        run_internal_job(context, *args)
+        run_step_job(context, *args)
 
 
 def collect(results: list[Any], **_from_middleware: Any) -> list[Any]:

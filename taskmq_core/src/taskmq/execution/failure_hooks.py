@@ -44,7 +44,7 @@ def hook_job(runtime: Runtime, job: Dropped) -> Sealed | None:
     ):
         return None
     sealed = runtime.seal(
-        internal_call(runtime, CALL_ON_FAILURE, job.queue, job.job_id), runtime.clock.now()
+        internal_call(runtime.tasks, CALL_ON_FAILURE, job.queue, job.job_id), runtime.clock.now()
     )
     return Sealed(sealed.envelope, sealed.data)  # a full queue must not refuse it
 

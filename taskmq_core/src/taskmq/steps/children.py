@@ -30,9 +30,9 @@ from taskmq.states import TERMINAL, JobState
 from taskmq.transport.documents.step_records import ChildOutcome, Step
 
 from .commits import Held
-from .definitions import Invocation, Waiting
+from .definitions import DELIVER_OUTCOME, Invocation, Waiting
 from .inputs import digests
-from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
+from .internal_jobs import cleanup_call, internal_call
 from .journal import Journal
 
 if TYPE_CHECKING:
@@ -156,7 +156,7 @@ class Children:
             for call, child_id in zip(calls, step.children, strict=True)
         ]
         deliver = replace(
-            internal_call(context._runtime, DELIVER_OUTCOME, context.queue, context.id),
+            internal_call(context._runtime.tasks, DELIVER_OUTCOME, context.queue, context.id),
             id=step.outcome,
             after=tuple(Dependency(child_id) for child_id in step.children),
             run_if="finished",

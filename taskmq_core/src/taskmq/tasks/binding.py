@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from taskmq.base.name_advice import advice
@@ -11,8 +12,8 @@ from .injection import injection_of
 
 if TYPE_CHECKING:
     from taskmq.app import App
-    from taskmq.client.runtime import Runtime
 
+    from .middleware import Middleware
     from .task import Task
 
 __all__ = ["bind", "find_injected", "is_free_for", "unbind"]
@@ -25,7 +26,7 @@ def bind(task: Task[..., Any], app: App) -> None:
     task._taskmq_before_bind()
     if not app._runtime.front_end.runs_celery_bases:
         _refuse_celery_parts(task, app)
-    find_injected(task, app._runtime)
+    find_injected(task, app._runtime.middleware)
     if task.policy.router is not None:
         app.routing.active = True
     app._runtime.front_end.on_bind(task)
@@ -59,8 +60,8 @@ def is_free_for(task: Task[..., Any], app: App) -> bool:
     return task._app is None or task._app is app
 
 
-def find_injected(task: Task[..., Any], runtime: Runtime) -> None:
+def find_injected(task: Task[..., Any], middleware: Iterable[Middleware]) -> None:
     """Ask the app's middleware which parameters it injects, and read the task's annotations again.
     Raises `ConfigError`."""
-    task._taskmq_change(injection=injection_of(task, list(runtime.middleware)))
+    task._taskmq_change(injection=injection_of(task, list(middleware)))
     _ = task._taskmq_spec.rules  # raises if the rules do not fit the signature

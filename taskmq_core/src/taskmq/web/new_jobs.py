@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.masking.redaction import JSON_CODECS
 from taskmq.app import App
+from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.codec import ENCRYPTED
 from taskmq.codec.decimal_fields import with_decimal_text
 from taskmq.codec.payload_references import OFFLOADED

@@ -256,7 +256,7 @@ class Result(Generic[R]):
         signal is part of that transaction, as in `Task.submit`. Raises `JobFinished`, `UnknownJob`,
         `EncodeError` and `TransportError`.
         """
-        from taskmq.steps.signals import send_signal
+        from taskmq.client.signals import send_signal
 
         send_signal(self._runtime, self.id, name, value, key=key, connection=connection)
 

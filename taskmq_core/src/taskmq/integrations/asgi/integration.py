@@ -81,7 +81,7 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
         """Annotations may name things that did not exist yet when a task was declared."""
         self._plans.clear()
         for task in self.app.tasks:
-            find_injected(task, self.app._runtime)
+            find_injected(task, self.app._runtime.middleware)
 
     def plan_of(self, task: Task[..., Any]) -> Plan:
         plan = self._plans.get(task)

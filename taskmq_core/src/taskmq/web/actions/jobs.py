@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.masking.edits import refuse_masks
 from taskmq.admin.masking.names import SecretNames
 from taskmq.admin.steps import run_delayed
 from taskmq.base.text import counted
 from taskmq.base.validation import nearest
+from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.jobs.options import Options
 from taskmq.records import JobRecord

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.jobs.documents import HASH_SECRET_KIND
 from taskmq.transport import keeps_jobs
 
-if TYPE_CHECKING:
-    from taskmq.client.runtime import Runtime
+from .store_access import StoreAccess
 
 __all__ = ["refuse_plaintext"]
 
 
-def refuse_plaintext(runtime: Runtime) -> None:
+def refuse_plaintext(runtime: StoreAccess) -> None:
     """Raises `ConfigError` if the app has no keys and its store was used with some."""
     if runtime.config.encryption_keys or not keeps_jobs(runtime.transport):
         return

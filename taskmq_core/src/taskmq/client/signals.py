@@ -13,16 +13,16 @@ from taskmq.errors import JobFinished, TransportError, UnknownJob
 from taskmq.jobs.documents import job_kind
 from taskmq.jobs.ids import new_id
 from taskmq.records import JobRecord
+from taskmq.steps.continuations import latest_job
+from taskmq.steps.definitions import DELIVER_SIGNAL
+from taskmq.steps.identity import check_name
+from taskmq.steps.internal_jobs import internal_call
+from taskmq.steps.values import encode_value, within_limit
 from taskmq.transport import checkpoints_of, known_capabilities
 from taskmq.transport.documents import step_records as records
 
-from .continuations import latest_job
-from .identity import check_name
-from .internal_jobs import DELIVER_SIGNAL, internal_call
-from .values import encode_value, within_limit
-
 if TYPE_CHECKING:
-    from taskmq.client.runtime import Runtime
+    from .runtime import Runtime
 
 __all__ = ["send_signal"]
 
@@ -88,7 +88,7 @@ def _submit_delivery(
 ) -> None:
     """A job delivers the signal: a lock on the target's row would stall its worker."""
     arguments = job_id, document, base64.b64encode(data).decode()
-    call = internal_call(runtime, DELIVER_SIGNAL, queue, *arguments)
+    call = internal_call(runtime.tasks, DELIVER_SIGNAL, queue, *arguments)
     if known_capabilities(runtime.job_store).limits:  # one at a time keeps them in order
         call = call.options(concurrency_key=f"{DELIVER_SIGNAL}:{job_id}")
     runtime.app.submit_many([call], connection=connection)
