@@ -21,7 +21,6 @@ from kombu.utils.uuid import uuid
 from celery import _providers
 from celery._bridge.app.connections import Connected
 from celery._bridge.app.engine_access import HasEngine
-from celery._bridge.publishing.early_subscriptions import EarlySubscriptions
 from celery._bridge.publishing.reply_queues import reply_queue_name
 from celery._state import (
     _connect_on_native_task,
@@ -155,7 +154,6 @@ class Celery(Configured, Connected, Declared, HasEngine, Sending, Subscriptable)
         self._timezone: tzinfo | None = None
         self._pool = None
         self._templates, self._redis_clients = {}, {}
-        self._early_subscriptions = EarlySubscriptions()
         self._backend: Any = None
         self._is_green_worker = False
         self._worker_loop: AbstractEventLoop | None = None  # runs a worker's async tasks

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import time
 import warnings
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, cast
 
 from kombu.utils.uuid import uuid
@@ -91,8 +92,8 @@ class Sending:
         backend = app.backend
         if is_awaited := getattr(backend, "_caller_waits", False) is True:
             backend._caller_waits = False
-        is_readable = not options["ignore_result"] and parent is None
-        if is_readable and (is_awaited or app._early_subscriptions.take(name, task_type)):
+        is_awaited = is_awaited or _reports_progress(task_type)
+        if is_awaited and not options["ignore_result"] and parent is None:
             from celery._bridge.publishing.message_publishing import subscribe
 
             subscribe(backend, task_id, is_new=has_new_id)
@@ -151,3 +152,10 @@ def _options_by_name(app: Celery, name: str) -> dict[str, Any]:
     if not follows_5_6(conf, Choice.SEND_TASK_OPTIONS):
         return _declared_options(app._tasks.get(name))
     return {"ignore_result": False} if follows_5_6(conf, Choice.SEND_TASK_RESULT) else {}
+
+
+@lru_cache(maxsize=1024)
+def _reports_progress(task: Any) -> bool:
+    """Whether a task calls ``update_state``, perhaps before its caller has begun to wait."""
+    code = getattr(inspect.unwrap(task.run), "__code__", None) if task is not None else None
+    return code is not None and "update_state" in code.co_names

@@ -317,8 +317,6 @@ class AsyncBackendMixin(EngineFallbackMixin):
         early or only the engine has them. It does not block on an unresponsive server."""
         schedule = fallback.Schedule()
         reads_backend = True
-        if on_message is not None:
-            self.app._early_subscriptions.renew()
 
         def poll() -> None:
             nonlocal reads_backend

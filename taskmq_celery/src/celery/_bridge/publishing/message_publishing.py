@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
-from celery import exceptions
-from celery._bridge.results.retries import waiting
 from celery.utils.log import get_logger
 from taskmq_celery.configuration.engine_config import refuse_encryption
 from taskmq_celery.wire.mode import broker_of
@@ -81,14 +79,12 @@ def wants_task_calls(backend: Any) -> bool:
 def subscribe(backend: Any, task_id: str, *, is_new: bool) -> None:
     """Subscribe to a task's updates now, on a backend that otherwise does so in ``get``.
 
-    ``is_new``: the id was never used, so the backend has no record of it. If the backend is
-    unreachable, the task is still sent, and ``get`` subscribes.
+    ``is_new``: the id was never used, so the backend has no record of it.
     """
     if getattr(backend, "is_async", False) and not wants_task_calls(backend):
-        with suppress(exceptions.TimeoutError, RuntimeError), waiting(backend, 0):
-            backend.on_task_call(None, str(task_id))
-            if is_new:
-                backend.result_consumer.expect_new(task_id)
+        backend.on_task_call(None, str(task_id))
+        if is_new:
+            backend.result_consumer.expect_new(task_id)
 
 
 def _must_report_expiry(app: Celery, fields: dict[str, Any], queue: Any) -> bool:
