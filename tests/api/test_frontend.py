@@ -54,9 +54,11 @@ NAMES = {
 
 
 def exported(path):
-    statements = (each for each in ast.parse(path.read_text()).body if isinstance(each, ast.Assign))
-    [names] = (each.value for each in statements if ast.unparse(each.targets[0]) == "__all__")
-    return set(ast.literal_eval(names))
+    body = ast.parse(path.read_text()).body
+    for each in body:
+        if isinstance(each, ast.Assign) and ast.unparse(each.targets[0]) == "__all__":
+            return set(ast.literal_eval(each.value))
+    return {name.name for each in body if isinstance(each, ast.ImportFrom) for name in each.names}
 
 
 def test_the_interface_has_only_the_listed_names():

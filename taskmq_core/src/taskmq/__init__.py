@@ -191,25 +191,6 @@ _EXPORTS = {
     "call": ("Call", "Options", "TaskWithOptions"),
     "client.results.result": ("Result", "TaskHandle"),
     "config": ("Config", "QueueConfig"),
-    "errors": (
-        "ConfigError",
-        "HardTimeLimit",
-        "IdempotencyConflict",
-        "JobExpired",
-        "JobFinished",
-        "JobRevoked",
-        "JobSkipped",
-        "MessageTooLarge",
-        "RemoteError",
-        "ResultError",
-        "ResultTimeout",
-        "SignalTimeout",
-        "SoftTimeLimit",
-        "StepError",
-        "TaskmqError",
-        "TransportError",
-        "UnknownJob",
-    ),
     "jobs.envelope": ("Dependency", "Envelope"),
     "jobs.limits": ("Rate",),
     "jobs.policy": ("TaskPolicy",),
@@ -226,7 +207,7 @@ _EXPORTS = {
     "transport.documents.progress": ("Progress",),
     "transport.wrappers": ("StoreWrapper",),
 }
-"""These are imported on first use: a process that only sends Celery messages needs none of them."""
+"""These and the errors are imported on first use: sending a Celery message needs none of them."""
 
 if not TYPE_CHECKING:  # A type checker would accept any attribute.
 
@@ -235,6 +216,9 @@ if not TYPE_CHECKING:  # A type checker would accept any attribute.
             if name in names:
                 value = globals()[name] = getattr(_import_module(f"taskmq.{module}"), name)
                 return value
+        if name in __all__:
+            value = globals()[name] = getattr(_import_module("taskmq.errors"), name)
+            return value
         if name.isidentifier() and not name.startswith("__") and _find_spec(f"taskmq.{name}"):
             return _import_module(f"taskmq.{name}")
         from .base.name_advice import advice

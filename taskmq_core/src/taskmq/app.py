@@ -9,7 +9,6 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
 
 from .admin.dead_letters import DeadLetterBox
-from .admin.queue_control import QueueOperations
 from .base.clock import Clock, SystemClock
 from .base.first_use import SetupLock
 from .base.introspection.overrides import loop_safe
@@ -20,6 +19,7 @@ from .client.enqueue import store_jobs
 from .client.extension_points import LOAD_HOOKS
 from .client.front_end import FrontEnd, front_end_class_of
 from .client.named_calls import MAX_NAMES, TaskByName
+from .client.queue_operations import QueueOperations
 from .client.results.result import Result
 from .client.runtime import Runtime
 from .codec import Codec, CodecRegistry
@@ -90,7 +90,6 @@ class App(TaskRegistration, QueueOperations):
     - ``router``: chooses the queue of each job.
     """
 
-    _runtime: Runtime
     _runtime_class: ClassVar[type[Runtime]] = Runtime
     _front_end_class: ClassVar[type[FrontEnd]] = FrontEnd
 
@@ -182,7 +181,7 @@ class App(TaskRegistration, QueueOperations):
 
             track_sessions()
         runtime = self._runtime
-        is_late = runtime.front_end.reads_settings_later
+        is_late = runtime.reads_settings_later
         policies = self.config.retry_policies if is_late else runtime.retry_policies
         for task in self.tasks:
             resolve_retry(task, policies, must_exist=True)

@@ -242,9 +242,7 @@ def _job_record(event: Event, level: int, message: str, about: dict[str, Any]) -
         logger.name, level, __file__, 0, "%s[%s] %s", arguments, None, extra=extra
     )
     if isinstance(event, JobFailed) and level > logging.INFO:
-        from .base.introspection.remote_traceback import (
-            rebuild_exception,  # a rare case, imported late
-        )
+        from .base.introspection.remote_traceback import rebuild_exception  # rarely needed
 
         error = rebuild_exception(event.error_type, event.error, event.traceback)
         record.exc_info = type(error), error, error.__traceback__

@@ -213,10 +213,9 @@ def _apply_at_once(plan: Conversion) -> Result:
 )
 @click.option("--jobs", type=click.IntRange(1), help="Number of processes (default: one per CPU).")
 @click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")
-@click.option("--to", type=click.Choice(["native"]), default="native", hidden=True)
 def show_plan(as_json: bool, **options: Any) -> Exit:
     """Say how far the project can go, what is in the way, and in which order to convert."""
-    asked, _ = RunOptions(paths=(), only=(), skip=(), strict=None, **options).plan()
+    asked, _ = RunOptions(paths=(), only=(), skip=(), strict=None, to="native", **options).plan()
     result = _run(asked)
     verdict = verdict_of(asked, result)
     if as_json:

@@ -26,13 +26,7 @@ from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config
 from taskmq_celery.configuration.task_options import check_store, has_options
 from taskmq_celery.message import custom_headers
-from taskmq_celery.wire.mode import (
-    Mode,
-    awaits_lua_probe,
-    connection_settings,
-    is_signed,
-    mode_of,
-)
+from taskmq_celery.wire.mode import Mode, awaits_lua_probe, connection_settings, is_signed, mode_of
 from taskmq_celery.wire.policy import WorkerPolicy
 
 from .engine import Built, MemoryStores, live_url

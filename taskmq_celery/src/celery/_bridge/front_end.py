@@ -17,9 +17,7 @@ from taskmq.jobs.envelope import Envelope
 from taskmq.records import Failure, JobRecord, Loss
 from taskmq.transport import Delivery
 from taskmq_celery.encoded_failures import encode_failure, hiding_serializer
-from taskmq_celery.message import (
-    serializer_of,
-)
+from taskmq_celery.message import serializer_of
 
 from .execution.jobs import CeleryJob
 from .native.context import CeleryContext

@@ -191,7 +191,5 @@ def _masked_jobs(task: Any) -> list[MaskedJob]:
         named |= signature_of(task.run).bind_partial(*args).arguments
     call = MaskedCall(task.app.engine, task.name, args, named)
     return (
-        [call]
-        if job is None
-        else [call, MaskedEnvelope(job.app._runtime, job.envelope, job.delivery)]
+        [call] if job is None else [call, MaskedEnvelope(job._runtime, job.envelope, job.delivery)]
     )

@@ -37,17 +37,9 @@ from celery.utils.collections import BufferMap
 from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq_celery.kombu_private import encoders
 
-from .chords import (
-    Chords,
-    CountedChords,
-    uses_django_counter,
-)
-from .chords import (
-    _create_chord_error_with_cause as _create_chord_error_with_cause,
-)
-from .chords import (
-    _create_fake_task_request as _create_fake_task_request,
-)
+from .chords import Chords, CountedChords, uses_django_counter
+from .chords import _create_chord_error_with_cause as _create_chord_error_with_cause
+from .chords import _create_fake_task_request as _create_fake_task_request
 from .encoding import (
     COMPRESSED_PAYLOAD_MAGIC,
     EXCEPTION_ABLE_CODECS,

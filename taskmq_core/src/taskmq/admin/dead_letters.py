@@ -207,9 +207,7 @@ class DeadLetterBox:
     def _retry(self, revival: Revival) -> int:
         """Carry out a workflow's retry. Returns the number of failed and expired jobs."""
         ids = [letter.id for letter in revival.letters]
-        letters = [
-            job for job in states_of(self._runtime.job_store, ids, with_envelopes=True) if job
-        ]
+        letters = list(filter(None, states_of(self._runtime.job_store, ids, with_envelopes=True)))
         expired = sum(job.state is JobState.EXPIRED for job in revival.jobs)
         return self._replay(letters, self._envelopes(letters, NO_EDIT), revival.jobs) + expired
 

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from taskmq.records import JobRecord
 
 if TYPE_CHECKING:
-    from taskmq.transport.job_sending import NewJob
-    from taskmq.transport.remote_control import RemoteControl
+    from taskmq.transport.remote_control import NewJob, RemoteControl
 
     from .schedules import ExternalSchedules
 

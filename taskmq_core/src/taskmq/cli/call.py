@@ -35,9 +35,8 @@ def call(arguments: argparse.Namespace) -> int:
     request = _request(app, arguments)
     redaction = _redaction(app, request)
     if arguments.local:
-        return _run_locally(
-            app, redaction, app._runtime.seal(request, app._runtime.clock.now()).envelope
-        )
+        sealed = app._runtime.seal(request, app._runtime.clock.now())
+        return _run_locally(app, redaction, sealed.envelope)
     refuse_plaintext(app._runtime)
     result = request.submit()
     if not result.created:

@@ -65,13 +65,8 @@ def revoke(arguments: argparse.Namespace) -> int:
     app, printer = open_store(arguments), Printer()
     terminate: bool = arguments.terminate
     if arguments.jobs:
-        answers = revoke_handles(
-            app._runtime.job_store,
-            arguments.jobs,
-            terminate=terminate,
-            by=whoami(),
-            ports=app._runtime.operator_ports,
-        )
+        store, ports, by = app._runtime.job_store, app._runtime.operator_ports, whoami()
+        answers = revoke_handles(store, arguments.jobs, terminate=terminate, by=by, ports=ports)
         for job_id, done in zip(arguments.jobs, answers, strict=True):
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
         return Exit.OK if all(answers) else Exit.FAILED

@@ -114,9 +114,7 @@ def _unmasked(app: App, letter: JobRecord, field: str, edited: Any) -> Any:
     restored = None if edited is None else redaction_of(app, letter).unmasked(field, edited)
     if restored == edited:
         return edited
-    codec = app._runtime.fetch(
-        load(letter.envelope)
-    ).codec  # it restores tagged values, such as datetimes
+    codec = app._runtime.fetch(load(letter.envelope)).codec  # it restores tagged values
     return app.codecs.exact.decode(Payload(codec, dump_exact(restored).encode()))
 
 

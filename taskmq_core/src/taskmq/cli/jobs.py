@@ -41,9 +41,8 @@ def jobs(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     rows, now = JobRows(app._runtime, load_hook(app.config)), app._runtime.clock.now()
     if arguments.id:
-        found = look_up(app.transport, arguments.id) or backend_record_of(
-            app._runtime.operator_ports, arguments.id
-        )
+        ports = app._runtime.operator_ports
+        found = look_up(app.transport, arguments.id) or backend_record_of(ports, arguments.id)
         page = SearchPage([] if found is None else [found])
     else:
         page = _search(app, rows, _scan_of(app, arguments, now), arguments)
@@ -52,9 +51,7 @@ def jobs(arguments: argparse.Namespace) -> int:
     if arguments.json:
         printer.json([rows.row(job) for job in shown])
         return Exit.OK
-    now = (
-        app._runtime.clock.now()
-    )  # a message without a send time is due from the moment it was read
+    now = app._runtime.clock.now()  # a message without a send time is due once it is read
     printer.table(COLUMNS, [_line(job, rows.row(job), now) for job in shown])
     if len(page.jobs) > len(shown):
         order = "newest" if page.newest_first else "oldest"

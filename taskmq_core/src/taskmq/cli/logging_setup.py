@@ -29,9 +29,8 @@ def set_up_logging(app: App, arguments: argparse.Namespace) -> None:
     color = log_format == "pretty" and wants_color(sys.stderr)
     file = None
     if arguments.logfile:
-        file = logs.LogFile(
-            path_template(arguments.logfile, arguments), lambda: app._runtime.child_index
-        )
+        template = path_template(arguments.logfile, arguments)
+        file = logs.LogFile(template, lambda: app._runtime.child_index)
     applies = logs.configure(
         arguments.log_level,
         format=log_format,

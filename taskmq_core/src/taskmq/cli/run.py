@@ -97,9 +97,8 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         stuck_after=arguments.stuck_after,
         ignore_repeated_sigterm=config.ignore_repeated_sigterm,
     )
-    node = arguments.node or (
-        None if app._runtime.front_end.celery_settings() is None else "celery"
-    )
+    is_native = app._runtime.front_end.celery_settings() is None
+    node = arguments.node or (None if is_native else "celery")
     made = Worker(
         app,
         queues=queues,

@@ -248,9 +248,8 @@ def _instants(rule: Rule, count: int) -> list[datetime.datetime]:
 def _redaction(app: App, entry: Entry) -> Redaction:
     schedule = entry.schedule
     task = schedule.task if entry.template is None else entry.template.envelope.task
-    return Redaction.of_call(
-        app._runtime, load_hook(app.config), task, schedule.args, schedule.kwargs
-    )
+    hook = load_hook(app.config)
+    return Redaction.of_call(app._runtime, hook, task, schedule.args, schedule.kwargs)
 
 
 def _masked_call(app: App, entry: Entry) -> dict[str, Any]:

@@ -37,13 +37,11 @@ class ToThread(Protocol):
 def runs_blocking_code(runtime: Runtime, router: Router | None) -> bool:
     """Whether a submit runs code that may block, such as the program's. ``router`` is the
     task's own."""
+    emitter = runtime.emitter
     return (
         runtime.offload is not None
         or runtime.middleware.submits_may_block
-        or (
-            runtime.emitter.active
-            and not are_loop_safe(*(sink.handle for sink in runtime.emitter.sinks))
-        )
+        or (emitter.active and not are_loop_safe(*(sink.handle for sink in emitter.sinks)))
         or (runtime.routing.active and runtime.routing.calls_functions(router))
         or not are_loop_safe(runtime.app.submit, runtime.app.submit_many, runtime.before_submit)
     )
@@ -84,9 +82,8 @@ async def _store(
     runtime: Runtime, session: LoopSession, job: Sealed, to_thread: ToThread
 ) -> Enqueued:
     answer = None
-    may_join = len(job.data) <= MAX_REQUEST_BYTES and (
-        runtime.spool is None or runtime.spool.is_idle
-    )
+    spool = runtime.spool
+    may_join = len(job.data) <= MAX_REQUEST_BYTES and (spool is None or spool.is_idle)
     if may_join and (writes := session.writes_for(job)) is not None:
         future = writes.request(job, partial(_finish_without_caller, runtime))
         try:

@@ -5,11 +5,10 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 from taskmq.base.deadlines import within
 from taskmq.codec.payload_references import OFFLOADED
-from taskmq.config import Config
 from taskmq.errors import (
     ConfigError,
     IdempotencyConflict,
@@ -17,10 +16,10 @@ from taskmq.errors import (
     UnknownDependency,
     WrongDatabase,
 )
-from taskmq.events import Emitter, JobSubmitted
+from taskmq.events import JobSubmitted
 from taskmq.jobs.active_job import retry_in_job, without_retries
 from taskmq.jobs.documents import DocumentChange
-from taskmq.jobs.envelope import Envelope, Sealed, is_debounced
+from taskmq.jobs.envelope import Sealed, is_debounced
 from taskmq.transactions.base import note_write_in_job
 from taskmq.transport import (
     Enqueued,
@@ -43,41 +42,9 @@ from .capability_checks import check_jobs
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
 
-    from .outbox import Outbox
-    from .spool import Spool
+    from .runtime import Runtime
 
-__all__ = ["Destination", "OwnOutbox", "WithDocuments", "store_jobs", "submitted_event"]
-
-
-class _IdRules(Protocol):
-    reuses_revoked_ids: bool
-
-
-class Destination(Protocol):
-    """The parts of an app that decide where its jobs are written."""
-
-    config: Config
-    emitter: Emitter
-    offload: Offload | None
-    spool: Spool | None
-
-    @property
-    def front_end(self) -> _IdRules: ...
-    @property
-    def scope_headers(self) -> tuple[str, ...]: ...
-    @property
-    def outbox(self) -> Outbox | None: ...
-    @property
-    def outboxes(self) -> list[Outbox]: ...
-    @property
-    def transport(self) -> Transport: ...
-    @property
-    def job_store(self) -> Transport: ...
-    @property
-    def store_name(self) -> str: ...
-    @property
-    def is_eager(self) -> bool: ...
-    def masked(self, text: str, envelope: Envelope) -> str: ...
+__all__ = ["OwnOutbox", "WithDocuments", "store_jobs", "submitted_event"]
 
 
 class WithDocuments(NamedTuple):
@@ -98,7 +65,7 @@ class OwnOutbox(ABC):
 
 
 def store_jobs(
-    to: Destination,
+    to: Runtime,
     sealed: Sequence[Sealed],
     now: float,
     connection: object | None,
@@ -124,7 +91,7 @@ def store_jobs(
         stored = enqueue(sealed := resolved)
     for answer in stored:
         if not answer.created and to.front_end.reuses_revoked_ids and not has_new_ids:
-            scope = to.scope_headers
+            scope = to.middleware.scope_headers
             stored = reuse_ids(to.job_store, enqueue, sealed, stored, scope_headers=scope)
             break
     if to.offload is not None:
@@ -136,7 +103,7 @@ def store_jobs(
 
 
 def submitted_event(
-    job: Sealed, stored: Enqueued, at: float, to: Destination | None = None
+    job: Sealed, stored: Enqueued, at: float, to: Runtime | None = None
 ) -> JobSubmitted:
     """The event for one stored job. With ``to``, secret arguments in its key are masked."""
     key = job.envelope.key
@@ -151,7 +118,7 @@ def submitted_event(
     )
 
 
-def _with_stored_dependencies(to: Destination, sealed: Sequence[Sealed]) -> list[Sealed] | None:
+def _with_stored_dependencies(to: Runtime, sealed: Sequence[Sealed]) -> list[Sealed] | None:
     """A handle's id can be an alias, or its job can still be in the outbox. Return the batch with
     ids that the store has, or ``None`` if one is unknown."""
     ids = outside_ids(sealed)
@@ -164,7 +131,7 @@ def _with_stored_dependencies(to: Destination, sealed: Sequence[Sealed]) -> list
 
 
 def _enqueue(
-    to: Destination,
+    to: Runtime,
     transport: Transport,
     now: float,
     connection: object | None,
@@ -195,7 +162,7 @@ def _enqueue(
 
 
 def _enqueue_within(
-    to: Destination, sealed: Sequence[Sealed], now: float, connection: object
+    to: Runtime, sealed: Sequence[Sealed], now: float, connection: object
 ) -> list[Enqueued]:
     """Write to the outbox, or to the store if the connection is to its database."""
     documents: Sequence[DocumentChange] = ()
@@ -218,7 +185,7 @@ def _enqueue_within(
 
 
 def _store_within(
-    to: Destination,
+    to: Runtime,
     sealed: Sequence[Sealed],
     documents: Sequence[DocumentChange],
     connection: object,

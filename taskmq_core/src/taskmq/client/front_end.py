@@ -64,9 +64,6 @@ class FrontEnd:
 
     # -- settings and tasks ------------------------------------------------------------------
 
-    reads_settings_later = False
-    """Whether tasks can be registered before the app has its real settings."""
-
     resolves_endings = True
     """Whether a control signal, replacement or extension takes effect even if the task that has
     created it does not raise or return it."""

@@ -70,9 +70,8 @@ def with_rules(
     queue = envelope.queue
     if envelope.task in runtime.tasks:
         call = runtime.routing.apply(call)
-        queue = (
-            queue if runtime.config.default_queue == DEFAULT_QUEUE else runtime.config.default_queue
-        )
+        if runtime.config.default_queue != DEFAULT_QUEUE:
+            queue = runtime.config.default_queue
     scope = tuple(sorted({*pending.scope_headers, *runtime.middleware.scope_headers}))
     policy, _, ruled, _ = runtime.envelope_builder.pattern_of(
         replace(call, scope_headers=scope), envelope.enqueued_at
@@ -129,10 +128,8 @@ def with_arguments(
     dependencies. Raises `EncodeError`."""
     codec = None if envelope.codec in BUILT_IN else envelope.codec
     task = TaskFromDeclaration(envelope.task, DEFAULT_POLICY, {})
-    sealed = runtime.seal(
-        Call(task, tuple(args), kwargs, Options(codec=codec)), envelope.enqueued_at
-    )
-    own = runtime.fetch(sealed.envelope)
+    call: Call[Any] = Call(task, tuple(args), kwargs, Options(codec=codec))
+    own = runtime.fetch(runtime.seal(call, envelope.enqueued_at).envelope)
     return replace(envelope, args=own.args, kwargs=own.kwargs, codec=own.codec)
 
 

@@ -62,6 +62,9 @@ class Runtime(StoreAccess):
     """Set by the app, as are `tasks`: both need an app that has its runtime."""
     tasks: Registry[Task[..., Any]]
 
+    reads_settings_later = False
+    """Whether tasks can be registered before the app has its real settings."""
+
     host_loop: AbstractEventLoop | None = None
     """The event loop of the web application that is running in this process, if any. Eager mode and
     the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
@@ -176,11 +179,6 @@ class Runtime(StoreAccess):
         return [*own, *(one for one in self.schedule_sources if isinstance(one, ExternalSchedules))]
 
     # -- calls and envelopes -----------------------------------------------------------------
-
-    @property
-    def scope_headers(self) -> tuple[str, ...]:
-        """The headers whose values keep the keys of jobs apart."""
-        return self.middleware.scope_headers
 
     @loop_safe
     def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:

@@ -78,9 +78,8 @@ def send_signal(
         queue = runtime.config.default_queue if job is None else job.queue
         _submit_delivery(runtime, queue, job_id, document, data, connection)
     if after_commit is not None:
-        after_commit(
-            partial(_deliver, runtime, job_id, name, document, data, connection is not None)
-        )
+        has_job = connection is not None
+        after_commit(partial(_deliver, runtime, job_id, name, document, data, has_job))
 
 
 def _submit_delivery(

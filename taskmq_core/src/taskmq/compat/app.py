@@ -41,12 +41,7 @@ from .broker import reverses_priorities
 from .call_options import native_options
 from .celery_messages import CeleryMessages, ForeignTask, StoredOutcome
 from .celery_methods import Computed, add_celery_methods, remove_celery_methods
-from .config import (
-    config_of,
-    is_celery_installed,
-    limits_of_workers,
-    warnings_about,
-)
+from .config import config_of, is_celery_installed, limits_of_workers, warnings_about
 from .control import CeleryControl
 from .direct_calls import request_of, running_task
 from .eager_results import ObjectCodec

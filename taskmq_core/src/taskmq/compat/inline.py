@@ -80,15 +80,13 @@ def apply_inline(call: Call[Any], throw: bool | None, retries: int) -> InlineRes
     app, last = call.task._taskmq_app(), _LastRun()
     app._runtime.front_end.refresh_settings()
     config = Config(eager=True, default_queue=app.config.default_queue, id_format="uuid")
-    with _InlineApp(
-        config, middleware=(last, *app._runtime.middleware), clock=app._runtime.clock
-    ) as private:
+    runtime = app._runtime
+    with _InlineApp(config, middleware=(last, *runtime.middleware), clock=runtime.clock) as private:
         private.tasks.add(call.task)
         private.add_codec(_References())
         local = call.options(codec=_References.name, store_result=False)
-        (job,) = private.transport.enqueue(
-            [private._runtime.seal(local, private._runtime.clock.now())]
-        )
+        sealed = private._runtime.seal(local, private._runtime.clock.now())
+        (job,) = private.transport.enqueue([sealed])
         for _ in range(retries):
             _skip_attempt(private.transport)
         private._runtime.run_eagerly(job.job_id)

@@ -41,9 +41,8 @@ def send_known_task(
     )
     if not app._runtime.is_eager:
         return view_of(celery_submit(call, task_id=task_id))
-    with App(
-        dataclasses.replace(app.config, eager=False), middleware=app._runtime.middleware
-    ) as sender:
+    config = dataclasses.replace(app.config, eager=False)
+    with App(config, middleware=app._runtime.middleware) as sender:
         sent = sender.submit(app.routing.apply(call.options(id=task_id and str(task_id))))
     return AsyncResult(sent.id, app=app)
 

@@ -77,9 +77,8 @@ def on_signal(
 
 
 def _connect(app: App, signal: str, handler: Callable[..., Any], sender: object) -> None:
-    middleware = next(
-        (each for each in app._runtime.middleware if isinstance(each, SignalMiddleware)), None
-    )
+    chain = app._runtime.middleware
+    middleware = next((each for each in chain if isinstance(each, SignalMiddleware)), None)
     if middleware is None:
         middleware = SignalMiddleware(app)
         app.add_middleware(middleware)

@@ -28,9 +28,7 @@ def celery_submit(call: Call[R], *, task_id: str | None) -> Result[R]:
         return call.submit()
     named = call.options(id=str(task_id))
     app = call.task._taskmq_app()
-    if (
-        app._runtime.front_end.signal_transaction() is not None
-    ):  # the store answers only after the commit
+    if app._runtime.front_end.signal_transaction() is not None:  # no answer before the commit
         earlier = app.result(str(task_id))
         return (named if earlier.record is None or delete_finished(earlier) else call).submit()
     result = _new_job(named)

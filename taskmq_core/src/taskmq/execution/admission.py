@@ -27,9 +27,7 @@ from taskmq.errors import (
     UnknownTask,
     UnsupportedVersion,
 )
-from taskmq.events import (
-    JobDeferred,
-)
+from taskmq.events import JobDeferred
 from taskmq.jobs.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, Outcome
 from taskmq.jobs.dependency_inputs import inject, require_decrypted
 from taskmq.jobs.documents import job_kind
@@ -39,14 +37,7 @@ from taskmq.jobs.ids import new_id
 from taskmq.jobs.options import FROM_READY
 from taskmq.states import TERMINAL
 from taskmq.tasks.task import Task
-from taskmq.transport import (
-    Ack,
-    DeadLetter,
-    Defer,
-    Delegate,
-    Delivery,
-    Expire,
-)
+from taskmq.transport import Ack, DeadLetter, Defer, Delegate, Delivery, Expire
 from taskmq.transport.earlier_jobs import has_earlier_jobs, unmet_added_jobs
 
 from .attempts import Attempt
@@ -128,9 +119,8 @@ class Admission:
             return outcome
         if envelope.pending_rules and (outcome := self._apply_pending_rules(delivery, envelope)):
             return outcome
-        task = (
-            self._find(envelope.task) if self._runtime.foreign is None else self.task_of(envelope)
-        )
+        is_own = self._runtime.foreign is None
+        task = self._find(envelope.task) if is_own else self.task_of(envelope)
         if task is None:
             return self.park(delivery, "unknown_task", envelope)
         refusal = self.refusals.get(task.name) if self.refusals else None

@@ -16,24 +16,14 @@ from typing import Any, Protocol
 
 import msgspec
 
+from taskmq.client.runtime import Runtime
 from taskmq.codec import SKIPPED, Payload
 from taskmq.errors import MessageError, TransportError
 from taskmq.jobs.deliveries import DEDUP_PREFIX
 from taskmq.jobs.envelope import Envelope, load
 from taskmq.jobs.key_scopes import dedup_claim
 from taskmq.jobs.limits import without_lengths
-from taskmq.tasks.middleware import MiddlewareChain
-from taskmq.transport import (
-    Ack,
-    DeadLetter,
-    Delegate,
-    Delivery,
-    Expire,
-    Nack,
-    NamedLeases,
-    Revoke,
-    Settlement,
-)
+from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Expire, Nack, Revoke, Settlement
 
 __all__ = ["Dedup", "is_final", "skipped"]
 
@@ -41,15 +31,6 @@ logger = logging.getLogger("taskmq.dedup")
 
 KEY_MARKER = b'"dedup":"'
 """Present in every envelope with a dedup key, so most others need no decoding."""
-
-
-class LeaseOwner(Protocol):
-    """Provides the store that holds the claims. It is opened only when a job has a dedup key."""
-
-    middleware: MiddlewareChain
-
-    @property
-    def transport(self) -> NamedLeases: ...
 
 
 class Running(Protocol):
@@ -82,7 +63,7 @@ class Dedup:
     ``hold`` is how long a claim lasts without being renewed, in seconds.
     """
 
-    def __init__(self, runtime: LeaseOwner, *, lease: float, closes: bool = True) -> None:
+    def __init__(self, runtime: Runtime, *, lease: float, closes: bool = True) -> None:
         """``lease`` is the worker's lease. ``closes`` is false in a child process: the parent both
         renews and closes claims, so that the two cannot race."""
         self.hold = 2 * lease

@@ -59,9 +59,7 @@ def _merged(context: TaskContext, extensions: Sequence[Extension], result: objec
         result = None
     if result is None:
         result = next((e.result for e in reversed(extensions) if e.result is not None), None)
-    pending = context._runtime.middleware.pending(
-        [call for each in extensions for call in each.calls]
-    )
+    pending = context._runtime.middleware.pending([x for each in extensions for x in each.calls])
     merged = {each.pending for each in extensions}
     context.pending_submits = (*(p for p in context.pending_submits if p not in merged), pending)
     return Extension(pending.calls, result, pending)

@@ -27,10 +27,7 @@ from taskmq.errors import (
     UnsupportedVersion,
     WorkerLost,
 )
-from taskmq.events import (
-    JobFailed,
-    JobStarted,
-)
+from taskmq.events import JobFailed, JobStarted
 from taskmq.jobs.deliveries import Outcome, ReleaseInPlace
 from taskmq.jobs.envelope import Envelope, load, try_load
 from taskmq.jobs.failures import forget_frames
@@ -38,14 +35,7 @@ from taskmq.states import JobState
 from taskmq.tasks.context import TaskContext, active_context
 from taskmq.tasks.middleware import Run
 from taskmq.tasks.spec import LoopForm
-from taskmq.transport import (
-    Ack,
-    Defer,
-    Delivery,
-    Nack,
-    Release,
-    Settlement,
-)
+from taskmq.transport import Ack, Defer, Delivery, Nack, Release, Settlement
 
 from .admission import UNRUNNABLE, Admission, never_ran
 from .attempts import Attempt, Interrupter, Started, runs_on_loop

@@ -43,9 +43,8 @@ def hook_job(runtime: Runtime, job: Dropped) -> Sealed | None:
         task is not None and "on_failure" not in task._taskmq_spec.hooks
     ):
         return None
-    sealed = runtime.seal(
-        internal_call(runtime.tasks, CALL_ON_FAILURE, job.queue, job.job_id), runtime.clock.now()
-    )
+    call = internal_call(runtime.tasks, CALL_ON_FAILURE, job.queue, job.job_id)
+    sealed = runtime.seal(call, runtime.clock.now())
     return Sealed(sealed.envelope, sealed.data)  # a full queue must not refuse it
 
 

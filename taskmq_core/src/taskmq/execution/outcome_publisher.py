@@ -76,10 +76,8 @@ class OutcomePublisher(WorkerHook):
         try:
             for record in self.recorders:
                 record(dataclasses.replace(run, error=reported_error(run, settlement)), state)
-            if self._runtime.capabilities is not None:
-                early_outcomes.save(
-                    self._runtime.transport, settlement, state, self._runtime.clock.now()
-                )
+            if (runtime := self._runtime).capabilities is not None:
+                early_outcomes.save(runtime.transport, settlement, state, runtime.clock.now())
         except Exception as error:
             logger.warning("the hooks of job %s cannot read its outcome: %s", run.context.id, error)
 
@@ -101,7 +99,6 @@ class OutcomePublisher(WorkerHook):
 
     def _was_published(self, settlement: Settlement) -> bool:
         envelope = try_load(settlement.delivery.envelope)
-        task = (
-            self._runtime.tasks.find(envelope.task) if envelope and envelope.store_result else None
-        )
+        find = self._runtime.tasks.find
+        task = find(envelope.task) if envelope and envelope.store_result else None
         return task is not None and self._is_observed(task, state_after(settlement))

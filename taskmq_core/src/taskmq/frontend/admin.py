@@ -5,12 +5,3 @@ from taskmq.admin.diagnosis import is_indefinite
 from taskmq.admin.process_liveness import has_ended, mark_of_this_process
 from taskmq.admin.revoked_jobs import release_revoked
 from taskmq.admin.steps import was_run_now
-
-__all__ = [
-    "bury_with_logs",
-    "has_ended",
-    "is_indefinite",
-    "mark_of_this_process",
-    "release_revoked",
-    "was_run_now",
-]

@@ -2,5 +2,3 @@
 
 from taskmq.pools.cancellation import call_soon
 from taskmq.pools.helper_threads import HelperThreads
-
-__all__ = ["HelperThreads", "call_soon"]

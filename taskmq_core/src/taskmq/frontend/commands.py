@@ -4,5 +4,3 @@ from taskmq.cli.celery_options import check_scheduler
 from taskmq.cli.main import main
 from taskmq.cli.probe import serving
 from taskmq.cli.reload import is_supervised, own_command, was_restarted
-
-__all__ = ["check_scheduler", "is_supervised", "main", "own_command", "serving", "was_restarted"]

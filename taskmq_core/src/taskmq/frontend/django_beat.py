@@ -1,5 +1,3 @@
 """django-celery-beat's rows. They need Django."""
 
 from taskmq.integrations.django.schedule_rows import IN_ADMIN, installed_rows
-
-__all__ = ["IN_ADMIN", "installed_rows"]

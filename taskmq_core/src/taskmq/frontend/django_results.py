@@ -1,5 +1,3 @@
 """The models of results. Import them after Django's setup."""
 
 from taskmq.integrations.django.results.models import ChordCounter, GroupResult, TaskResult
-
-__all__ = ["ChordCounter", "GroupResult", "TaskResult"]

@@ -2,5 +2,3 @@
 
 from taskmq.execution.eager import LEASE, WORKER, SkippingClock
 from taskmq.execution.outcome_publisher import OutcomePublisher
-
-__all__ = ["LEASE", "WORKER", "OutcomePublisher", "SkippingClock"]

@@ -38,6 +38,7 @@ class LazyRuntime(Runtime):
     """Has its app read the settings when an attribute that depends on them is first used."""
 
     app: LazyApp
+    reads_settings_later = True
 
     if not TYPE_CHECKING:  # Type checkers should still report unknown attributes.
 
@@ -49,10 +50,6 @@ class LazyRuntime(Runtime):
             return object.__getattribute__(self, name)
 
 
-class _LazyFrontEnd(FrontEnd):
-    reads_settings_later = True
-
-
 class LazyApp(App):
     """An app that can be created before its settings exist. It takes every app-less ``@task``.
 
@@ -60,7 +57,6 @@ class LazyApp(App):
     """
 
     _runtime_class: ClassVar[type[Runtime]] = LazyRuntime
-    _front_end_class: ClassVar[type[FrontEnd]] = _LazyFrontEnd
 
     def __init__(
         self,

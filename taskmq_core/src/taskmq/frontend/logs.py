@@ -1,5 +1,3 @@
 """The log file of a worker or a scheduler."""
 
 from taskmq.logs import LogFile
-
-__all__ = ["LogFile"]

@@ -5,15 +5,3 @@ from taskmq.execution.endings import resolve_ending, signal_in
 from taskmq.execution.outcomes import NULL, Killed
 from taskmq.execution.stored_expiry import with_stored_expiry
 from taskmq.execution.task_hooks import call_handling, call_hook, call_in_thread
-
-__all__ = [
-    "NULL",
-    "Killed",
-    "call_handling",
-    "call_hook",
-    "call_in_thread",
-    "changed_envelope",
-    "resolve_ending",
-    "signal_in",
-    "with_stored_expiry",
-]

@@ -2,5 +2,3 @@
 
 from taskmq.admin.schedules import ExternalSchedule, ExternalSchedules
 from taskmq.scheduler import leader
-
-__all__ = ["ExternalSchedule", "ExternalSchedules", "leader"]

@@ -5,5 +5,3 @@ from taskmq.steps.journal import Journal
 from taskmq.steps.values import encode_value, within_limit
 from taskmq.transactions.base import Transaction
 from taskmq.transactions.watch import atomic_block
-
-__all__ = ["Journal", "Transaction", "atomic_block", "encode_value", "send_signal", "within_limit"]

@@ -9,15 +9,3 @@ from taskmq.observability.spans import (
     start_producer_span,
 )
 from taskmq.observability.tracing_middleware import SubmitTracing
-
-__all__ = [
-    "FlushSpans",
-    "MaskedCall",
-    "MaskedEnvelope",
-    "MaskedJob",
-    "SubmitTracing",
-    "job_attributes",
-    "record_error",
-    "start_consumer_span",
-    "start_producer_span",
-]

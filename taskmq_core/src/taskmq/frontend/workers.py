@@ -5,15 +5,3 @@ from taskmq.pools.forking import flush_standard_streams
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
 from taskmq.worker import Health, Worker, WorkerReport
-
-__all__ = [
-    "LIBRARIES",
-    "UNWIND_GRACE",
-    "WAKE_SIGNALS",
-    "Health",
-    "Worker",
-    "WorkerReport",
-    "flush_standard_streams",
-    "interrupt_threads",
-    "is_patched",
-]

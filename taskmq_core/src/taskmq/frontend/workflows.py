@@ -2,5 +2,3 @@
 
 from taskmq.workflow import Chain, Chord, Group, GroupResult, chain
 from taskmq.workflow.composition import Composition, Step, StepSource
-
-__all__ = ["Chain", "Chord", "Composition", "Group", "GroupResult", "Step", "StepSource", "chain"]

@@ -91,9 +91,8 @@ class SubmitTracing(Middleware):
 
     def on_submit_error(self, call: Call[Any], error: BaseException) -> None:
         with self._ending(call) as span:
-            job = MaskedCall(
-                call.task._taskmq_app()._runtime, call.task.name, call.args, call.kwargs
-            )
+            runtime = call.task._taskmq_app()._runtime
+            job = MaskedCall(runtime, call.task.name, call.args, call.kwargs)
             record_error(span, error, [job])
 
     @contextmanager

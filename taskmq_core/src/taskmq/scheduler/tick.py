@@ -201,9 +201,8 @@ class Tick:
     ) -> list[str | None]:
         jobs = [job for *_, job in batch]
         # A Celery message has no key, so it must not be sent again with the rest of a batch.
-        if not any(
-            self._app._runtime.front_end.foreign_task(job.sealed.envelope.task) for job in jobs
-        ):
+        front_end = self._app._runtime.front_end
+        if not any(front_end.foreign_task(job.sealed.envelope.task) for job in jobs):
             with suppress(*REJECTIONS):
                 return list(enqueue(self._app, jobs, retried=REJECTIONS))
         return [self._store_one(one, job) for one, _, job in batch]
@@ -274,8 +273,9 @@ def enqueue(
     Middleware is not told of the errors in ``retried``, which the caller retries."""
     sealed = [job.sealed for job in jobs]
     try:
+        runtime = app._runtime
         if len(sealed) == 1 and (
-            foreign := app._runtime.front_end.foreign_task(sealed[0].envelope.task)
+            foreign := runtime.front_end.foreign_task(sealed[0].envelope.task)
         ):
             stored: Sequence[Enqueued] = [_send(app, foreign, sealed[0].envelope)]
         else:
@@ -283,14 +283,14 @@ def enqueue(
     except retried:
         raise
     except BaseException as error:
-        app._runtime.middleware.on_submit_error([call for job in jobs for call in job.calls], error)
+        runtime.middleware.on_submit_error([call for job in jobs for call in job.calls], error)
         raise
     for job, known in zip(jobs, stored, strict=True):
         if job.calls:
-            app._runtime.middleware.after_submit(job.calls, [known.job_id])
-    if app._runtime.emitter.active:
+            runtime.middleware.after_submit(job.calls, [known.job_id])
+    if runtime.emitter.active:
         pairs = zip(sealed, stored, strict=True)
-        app._runtime.emitter.emit(
+        runtime.emitter.emit(
             *(submitted_event(s, known, s.envelope.enqueued_at) for s, known in pairs)
         )
     lost = Counter(known.created for known in stored)[False]

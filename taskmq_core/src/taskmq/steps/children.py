@@ -14,14 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec.structs import replace
 
 from taskmq.call import Call
-from taskmq.errors import (
-    JobExpired,
-    JobRevoked,
-    JobSkipped,
-    RemoteError,
-    ResultError,
-    StepError,
-)
+from taskmq.errors import JobExpired, JobRevoked, JobSkipped, RemoteError, ResultError, StepError
 from taskmq.jobs.active_job import note_failure
 from taskmq.jobs.envelope import Dependency
 from taskmq.jobs.ids import new_id

@@ -257,9 +257,8 @@ class Journal:
 
     def encode(self, what: str, value: object, hint: object = None) -> Payload:
         """A value as it is stored. Raises `EncodeError` and `MessageTooLarge`."""
-        payload = encode_value(
-            self.runtime, what, value, hint=hint, codec=self.context.envelope.codec
-        )
+        codec = self.context.envelope.codec
+        payload = encode_value(self.runtime, what, value, hint=hint, codec=codec)
         return within_limit(self.runtime, self.context.id, what, payload)
 
     def decode(self, payload: Payload | None, hint: object = None) -> Any:

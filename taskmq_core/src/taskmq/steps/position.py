@@ -376,11 +376,8 @@ class Position:
         if not self._has_advanced:
             return False
         context = self._journal.context
-        if (
-            context.is_stopping
-            or context._runtime.config.restart_after_steps
-            or self._options.chunks
-        ):
+        restarts = context._runtime.config.restart_after_steps
+        if context.is_stopping or restarts or self._options.chunks:
             return True
         return context.clock.monotonic() - self._saved_at >= SAVE_INTERVAL
 

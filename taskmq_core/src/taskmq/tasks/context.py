@@ -321,9 +321,7 @@ class TaskContext(StepMethods):
     def is_last_attempt(self) -> bool:
         """Whether the job will not be retried, because its attempts are used up or its ack policy
         is ``on_completion``."""
-        policy = policy_of_job(
-            self._runtime.tasks[self.task].policy.retry, self.envelope.max_attempts
-        )
+        policy = policy_of_job(self.app.tasks[self.task].policy.retry, self.envelope.max_attempts)
         is_last = (policy or DEFAULT_RETRY).is_last(self.attempt)
         return is_last or self.envelope.ack == "on_completion"
 
@@ -347,9 +345,8 @@ class TaskContext(StepMethods):
             now, arguments = self.clock.now(), copy_for_masking(self.envelope)
             last, self._progress_revision = self._progress_revision, new_id()
             report = Report(self.id, state, payload, self.attempt, now, self.deliveries, arguments)
-            self._runtime.save_progress(
-                replace(report, revision=self._progress_revision, replaces=last)
-            )
+            report = replace(report, revision=self._progress_revision, replaces=last)
+            self._runtime.save_progress(report)
 
     async def aprogress(self, state: str = "PROGRESS", meta: Any = None) -> None:
         """`progress` for ``async def`` tasks, through a thread."""

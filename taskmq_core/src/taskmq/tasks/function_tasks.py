@@ -14,14 +14,7 @@ from taskmq.errors import ConfigError
 from taskmq.jobs.policy import TaskPolicy
 
 from .spec import HOOKS
-from .task import (
-    CoroutineTask,
-    FunctionTask,
-    Task,
-    option_values,
-    options_of_class,
-    task_name,
-)
+from .task import CoroutineTask, FunctionTask, Task, option_values, options_of_class, task_name
 
 __all__ = ["TaskBase", "apply_default_base", "is_defined_again", "task_of"]
 

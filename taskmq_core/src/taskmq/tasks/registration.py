@@ -124,7 +124,7 @@ class TaskRegistration:
             made._taskmq_before_bind()
             apply_own_options(made)
             check_methods(made)
-            has_settings = not self._app._runtime.front_end.reads_settings_later
+            has_settings = not self._app._runtime.reads_settings_later
             resolve_retry(made, self._app._runtime.retry_policies, must_exist=has_settings)
             self.tasks.add(made)
             if self._adopts:

@@ -12,14 +12,7 @@ from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from pathlib import Path
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    ClassVar,
-    Generic,
-    ParamSpec,
-    TypeVar,
-)
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, TypeVar
 
 from taskmq.base.durations import Duration
 from taskmq.base.first_use import cached_property
@@ -366,9 +359,8 @@ class Task(Generic[P, R]):
         called directly gets an empty one."""
         if self._app is None:
             find_app(self)
-        return (
-            current_task() if self._app is None else self._app._runtime.front_end.request_of(self)
-        )
+        app = self._app
+        return current_task() if app is None else app._runtime.front_end.request_of(self)
 
     @cached_property
     def _taskmq_spec(self) -> TaskSpec:

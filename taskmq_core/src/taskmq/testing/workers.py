@@ -204,9 +204,8 @@ class WorkerDriver:
 
     def _drive(self, work: Work) -> WorkerReport:
         # A framework such as Django cannot run plain jobs in the thread of an async test.
-        leaves_thread = (
-            running_loop() is not None and framework_of(self._app._runtime) is not DEFAULT
-        )
+        has_framework = framework_of(self._app._runtime) is not DEFAULT
+        leaves_thread = has_framework and running_loop() is not None
         if self._chooses_pool and (leaves_thread or self._has_async_tasks()):
             return wait_for(self._adrive(work), self._app, self._loop)
         return work(None)
@@ -348,9 +347,8 @@ def _private_outbox(app: App) -> Iterator[None]:
     """Keep the test's jobs apart from the others in the outbox table, so neither is relayed to the
     wrong store."""
     before = app.outbox
-    app._runtime.outbox = private = make_outbox(
-        app.config, lambda: app.transport, app._runtime.new_id()
-    )
+    private = make_outbox(app.config, lambda: app.transport, app._runtime.new_id())
+    app._runtime.outbox = private
     try:
         yield
     finally:

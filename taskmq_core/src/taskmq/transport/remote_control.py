@@ -1,11 +1,15 @@
-"""The port through which the dashboard commands the workers of a front end such as Celery."""
+"""How the dashboard commands the workers of a front end such as Celery, and describes a job."""
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Sequence
-from typing import Protocol
+from dataclasses import dataclass
+from typing import Any, Protocol
 
-__all__ = ["RemoteControl"]
+from taskmq.jobs.envelope import Envelope
+
+__all__ = ["NewJob", "RemoteControl"]
 
 
 class RemoteControl(Protocol):
@@ -19,3 +23,16 @@ class RemoteControl(Protocol):
 
     def resize_worker(self, name: str, slots: int) -> None:
         """Raises `ConfigError` if the worker refuses or does not answer."""
+
+
+@dataclass(frozen=True)
+class NewJob:
+    """``original`` is the envelope of the job that it repeats, whose headers and limits it gets."""
+
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+    queue: str | None = None
+    original: Envelope | None = None
+    eta: float | datetime.datetime | None = None
+    key: str | None = None

@@ -38,9 +38,7 @@ transaction open, for a coroutine without job threads."""
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
     """Await one of taskmq's own blocking calls. Their threads are separate from the job threads
     and from the loop's default executor, so a slow store delays neither."""
-    from taskmq.base.threads.store_threads import (
-        STORE_THREADS,  # imported lazily: sync programs do not need it
-    )
+    from taskmq.base.threads.store_threads import STORE_THREADS  # sync programs do not need it
 
     return await _await_call(STORE_THREADS.submit, partial(function, *args, **kwargs))
 

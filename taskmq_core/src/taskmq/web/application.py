@@ -126,9 +126,8 @@ def context_of(
     if not isinstance(engine, App):
         raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     sampler = Sampler(engine, _monitor_of(engine, read_only=read_only))
-    return Context(
-        engine, sampler, JobData(engine._runtime, redact or load_hook(engine.config)), actions
-    )
+    data = JobData(engine._runtime, redact or load_hook(engine.config))
+    return Context(engine, sampler, data, actions)
 
 
 class Endpoints:

@@ -38,7 +38,7 @@ def find_job(context: Context, job_id: str) -> Found:
         return Found(_with_outcome(context, observed), "events")
     problem = ""
     try:
-        if recorded := backend_record_of(context.app._runtime.operator_ports, job_id):
+        if recorded := _in_backend(context, job_id):
             return Found(recorded, "backend")
     except TransportUnavailable as error:
         problem = f"; {error}"
@@ -55,11 +55,7 @@ def _with_outcome(context: Context, observed: JobRecord) -> JobRecord:
     """The result backend has the end of a job whose last event was not sent, or was lost."""
     ended, monitor = None, context.sampler.monitor
     with suppress(TransportUnavailable):
-        ended = (
-            None
-            if observed.state in TERMINAL
-            else backend_record_of(context.app._runtime.operator_ports, observed.id)
-        )
+        ended = None if observed.state in TERMINAL else _in_backend(context, observed.id)
     # An older outcome belongs to an earlier task with the same id.
     if monitor is None or ended is None or (ended.finished_at or 0.0) < observed.enqueued_at:
         return observed
@@ -99,13 +95,13 @@ def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord 
     with suppress(TransportUnavailable):
         for job_id in missing[:BATCH]:
             job = found[job_id]
-            found[job_id] = (
-                _with_outcome(context, job)
-                if job
-                else backend_record_of(context.app._runtime.operator_ports, job_id)
-            )
+            found[job_id] = _with_outcome(context, job) if job else _in_backend(context, job_id)
     unknown = tuple(job_id for job_id in missing if found[job_id] is None)
     if unknown and monitor is not None and context.job_monitor is None:  # messages in Redis
         messages = context.app.transport.find(JobFilter(ids=unknown, limit=len(unknown)))
         found.update((job.id, job) for job in messages)
     return found
+
+
+def _in_backend(context: Context, job_id: str) -> JobRecord | None:
+    return backend_record_of(context.app._runtime.operator_ports, job_id)

@@ -19,7 +19,7 @@ from taskmq.states import TERMINAL
 from taskmq.tasks.adoption import check_arguments
 from taskmq.transport import keeps_jobs
 from taskmq.transport.event_source import OBSERVED, event_source_of
-from taskmq.transport.job_sending import NewJob
+from taskmq.transport.remote_control import NewJob
 
 __all__ = ["Submitted", "copy_of", "submit", "why_not_run_again"]
 

@@ -318,9 +318,7 @@ class Dispatcher:
         deferred = self._throttle.defer_surplus(max_held)
         self._fetcher.unsent += [Defer(delivery, seconds) for delivery, seconds in deferred]
         if deferred and self._runtime.emitter.active:
-            self._runtime.emitter.emit(
-                *(self._deferred_event(delivery) for delivery, _ in deferred)
-            )
+            self._runtime.emitter.emit(*(self._deferred_event(each) for each, _ in deferred))
 
     def interrupt(self, deliveries: list[Delivery]) -> None:
         """Return the jobs that the pool has aborted to their queues."""

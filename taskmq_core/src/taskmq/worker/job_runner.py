@@ -124,7 +124,7 @@ class JobRunner:
     def _check_tasks(self, config: Config, queues: Collection[str]) -> None:
         """Raise `ConfigError` if the pool cannot run a task of these queues, or enforce its limit.
         Jobs of the other tasks that it cannot run are parked if they arrive."""
-        runtime, pool = self._runtime, self.pool
+        runtime, pool, default = self._runtime, self.pool, self._runtime.config.default_queue
         for task in runtime.tasks:
             if (injection := task._taskmq_spec.injection) is not None:
                 injection.check_supplied()
@@ -137,10 +137,7 @@ class JobRunner:
         )
         self.executor.refuse(refusals)
         for name, refusal in refusals.items():
-            if (
-                runtime.routing.usual_queue(runtime.tasks[name], runtime.config.default_queue)
-                in queues
-            ):
+            if runtime.routing.usual_queue(runtime.tasks[name], default) in queues:
                 raise ConfigError(refusal.text)
         if self.controls_slots or config.unsupported_limits == "refuse":
             return

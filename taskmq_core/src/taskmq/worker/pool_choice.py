@@ -38,11 +38,8 @@ def default_pool(runtime: Runtime, config: Config, queues: Collection[str]) -> s
     `ConfigError` if there is none."""
     default = runtime.config.default_queue
     # A router function, for which the queue is None, may choose any queue.
-    served = [
-        task
-        for task in runtime.tasks
-        if runtime.routing.usual_queue(task, default) in (*queues, None)
-    ]
+    usual_queue = runtime.routing.usual_queue
+    served = [task for task in runtime.tasks if usual_queue(task, default) in (*queues, None)]
     awaited = [task for task in served if task._taskmq_spec.is_async]
     timed = [task for task in served if _needs_processes(runtime, config, task)]
     if timed and awaited:

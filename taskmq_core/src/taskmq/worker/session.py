@@ -15,12 +15,13 @@ from taskmq.base.stall_detection import STORE_TIMEOUT, STUCK_AFTER
 from taskmq.client.capability_checks import check_priority_aging
 from taskmq.client.runtime import Runtime
 from taskmq.config import Config
-from taskmq.errors import ConfigError, TransportUnavailable
+from taskmq.errors import ConfigError, MessageError, TransportUnavailable
 from taskmq.execution.executor import Outcome
 from taskmq.execution.interruption import interrupted_settlement
 from taskmq.hooks import WorkerHook, call_hooks, call_start_hooks
 from taskmq.jobs.deliveries import BatchDelivery
-from taskmq.jobs.limits import Rate
+from taskmq.jobs.envelope import load
+from taskmq.jobs.limits import Rate, concurrency_gate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import CanBlock, SharesLeases
 from taskmq.pools.forking import reset_signals_in_forks
@@ -36,7 +37,6 @@ from .flow.prefetch import Prefetch
 from .flow.rate_limits import Throttle
 from .inbox import Inbox, WakeupWatcher
 from .job_runner import JobRunner
-from .leases.interrupt import has_concurrency_key
 from .leases.lease_helper import LeaseHelper
 from .leases.lease_renewal import RENEW_EVERY, LeaseKeeper
 from .leases.local_workers import LocalWorkers
@@ -424,8 +424,8 @@ class Session:
         done += [*self.fetcher.sending, *self.fetcher.unsent]
         settled = {id(settlement.delivery) for settlement in done}
         held = [each for each in self.keeper.held() if id(each) not in settled]
-        running = [each for each in held if not has_concurrency_key(each)]
-        self.still_leased = list(filter(has_concurrency_key, held))
+        running = [each for each in held if not _has_concurrency_key(each)]
+        self.still_leased = list(filter(_has_concurrency_key, held))
         if done or running:
             settlements = [*done, *map(interrupted_settlement, running)]
             self.keeper.stop_renewing(settlements)
@@ -532,3 +532,11 @@ def _relay_of(runtime: Runtime) -> Relays | None:
     from taskmq.client.outbox import Relays  # imported only if configured
 
     return Relays(outboxes, runtime.clock)
+
+
+def _has_concurrency_key(delivery: Delivery) -> bool:
+    """Whether settling the job lets another one with its key start."""
+    try:
+        return concurrency_gate(load(delivery.envelope).limits) is not None
+    except MessageError:
+        return False

@@ -137,9 +137,8 @@ class GroupResult(Generic[R]):
     def _states(self) -> list[JobState]:
         if self.run is None or not self.results:
             return []
-        records = records_of(
-            self.run.app._runtime, [each.id for each in self.results], with_values=False
-        )
+        ids = [each.id for each in self.results]
+        records = records_of(self.run.app._runtime, ids, with_values=False)
         return [record.state if record else JobState.UNKNOWN for record in records]
 
 

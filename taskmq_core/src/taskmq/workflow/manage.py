@@ -47,6 +47,5 @@ class Workflows:
 
     def prune(self) -> int:
         """Delete the plans of workflows that have no jobs left. Return the count."""
-        return len(
-            workflow_plans.prune(self._app._runtime.job_store, self._app._runtime.clock.now())
-        )
+        runtime = self._app._runtime
+        return len(workflow_plans.prune(runtime.job_store, runtime.clock.now()))

@@ -99,19 +99,17 @@ class WorkflowRun:
         >>> run.pause(reason="wrong prices")
         True
         """
-        check_workflow_pauses(
-            self.app._runtime.store_name, self.app._runtime.job_store.capabilities
-        )
+        runtime = self.app._runtime
+        check_workflow_pauses(runtime.store_name, runtime.job_store.capabilities)
         reason = note("reason", reason)
-        return self.app._runtime.job_store.pause_workflow(self.id, by=author(by), reason=reason)
+        return runtime.job_store.pause_workflow(self.id, by=author(by), reason=reason)
 
     def resume(self) -> bool:
         """Resume the workflow; its jobs keep their queue positions. Return false if it was not
         paused."""
-        check_workflow_pauses(
-            self.app._runtime.store_name, self.app._runtime.job_store.capabilities
-        )
-        return self.app._runtime.job_store.resume_workflow(self.id)
+        runtime = self.app._runtime
+        check_workflow_pauses(runtime.store_name, runtime.job_store.capabilities)
+        return runtime.job_store.resume_workflow(self.id)
 
     def cancel(self, *, terminate: bool = False, by: str | None = None) -> int:
         """Revoke all unfinished jobs. Return the count."""

@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq.frontend.schedules import ExternalSchedules
     from taskmq.records import JobRecord
-    from taskmq.transport.job_sending import NewJob
-    from taskmq.transport.remote_control import RemoteControl
+    from taskmq.transport.remote_control import NewJob, RemoteControl
 
 __all__ = ["CeleryOperatorPorts"]
 

@@ -10,7 +10,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from taskmq import errors
 from taskmq.jobs.argument_reprs import reprs_of
 from taskmq.jobs.envelope import Envelope
-from taskmq.transport.job_sending import NewJob
+from taskmq.transport.remote_control import NewJob
 from taskmq_celery.execution.request_fields import message_parts
 from taskmq_celery.message import DEFAULTS, IN_ENVELOPE, MESSAGE, PROPERTIES, RETRIES
 

@@ -14,9 +14,7 @@ from kombu.utils.uuid import uuid
 
 from celery import canvas, states
 from celery._bridge.execution.context import Context, is_from_message
-from celery._bridge.execution.coroutines import (
-    run_coroutine,
-)
+from celery._bridge.execution.coroutines import run_coroutine
 from celery._bridge.execution.outages import requeue_on_outage
 from celery._bridge.execution.outcomes import continue_canvas
 from celery._bridge.execution.rerouting import route_successors
@@ -31,12 +29,7 @@ from taskmq import TaskContext
 from taskmq.base.celery.releases import Choice, follows_5_6
 from taskmq.states import JobState
 from taskmq.transport.job_states import states_of
-from taskmq_celery.execution.request_state import (
-    ADDITIONS,
-    FOLLOWS,
-    PENDING_RETRY,
-    SUCCESSORS,
-)
+from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, PENDING_RETRY, SUCCESSORS
 from taskmq_celery.message import JOIN_MEMBER
 from taskmq_celery.wire.mode import mode_of
 

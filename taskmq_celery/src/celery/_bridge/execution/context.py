@@ -5,12 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from celery.utils.saferepr import saferepr
-from taskmq_celery.execution.request_state import (
-    FROM_MESSAGE,
-    RUN_STATE_KEYS,
-    SUCCESSORS,
-    as_given,
-)
+from taskmq_celery.execution.request_state import FROM_MESSAGE, RUN_STATE_KEYS, SUCCESSORS, as_given
 
 if TYPE_CHECKING:
     pass

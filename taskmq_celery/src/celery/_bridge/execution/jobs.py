@@ -23,12 +23,7 @@ from taskmq_celery.engine_base import EngineBase
 from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.worker_lost import lost_error
-from taskmq_celery.message import (
-    AWAIT_RESULT_TASK,
-    ERRBACKS_TASK,
-    MEMBER_TASK,
-    remaining_countdown,
-)
+from taskmq_celery.message import AWAIT_RESULT_TASK, ERRBACKS_TASK, MEMBER_TASK, remaining_countdown
 
 if TYPE_CHECKING:
     from celery.app.base import Celery

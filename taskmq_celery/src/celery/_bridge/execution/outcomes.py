@@ -25,12 +25,7 @@ from celery._bridge.publishing.route import in_steps
 from celery.exceptions import Reject
 from celery.states import SUCCESS
 from celery.utils.log import get_logger
-from taskmq_celery.execution.request_state import (
-    EXITS,
-    JOB,
-    PENDING_RETRY,
-    SUCCESSORS,
-)
+from taskmq_celery.execution.request_state import EXITS, JOB, PENDING_RETRY, SUCCESSORS
 from taskmq_celery.execution.result_encoding import BackendRecord, ResultSlot, encode_result_meta
 from taskmq_celery.execution.shutdown_deadline import call_bounded
 from taskmq_celery.wire.mode import broker_of

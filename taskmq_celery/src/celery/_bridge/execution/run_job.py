@@ -219,11 +219,8 @@ def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
     engine = cast("EngineBase", ctx.app)
     writer = engine.result_writer
     headers, stores_result = ctx.envelope.headers, ctx.envelope.store_result
-    if (
-        writer is None
-        or ctx._runtime.offload is not None
-        or not (stores_result or TRANSIENT in headers)
-    ):
+    has_result = stores_result or TRANSIENT in headers
+    if writer is None or ctx._runtime.offload is not None or not has_result:
         return None
     is_transient = MESSAGE in headers or TRANSIENT in headers
     may_wait = engine.runs_in_parallel and not is_observed

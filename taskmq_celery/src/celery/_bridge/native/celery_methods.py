@@ -111,11 +111,8 @@ class CeleryMethods(Task[..., Any]):
         if not self._is_hosted():
             return self.delay(*args, **kwargs)
         app = self._taskmq_app()
-        if (
-            app._runtime.middleware.wraps_submits
-            or app.routing.active
-            or self.policy.router is not None
-        ):
+        is_routed = app.routing.active or self.policy.router is not None
+        if is_routed or app._runtime.middleware.wraps_submits:
             result = app.submit(self.call(*args, **kwargs))
             if isinstance(result, CeleryResult):
                 return result.async_result

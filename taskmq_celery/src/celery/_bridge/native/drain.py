@@ -51,10 +51,8 @@ class CeleryJobs(ForeignJobs[Task[..., Any]]):
 
     def prepare(self) -> None:
         self.celery.finalize()
-        if (
-            self._app.config.transport.startswith("amqp")
-            and self._reader not in self._app._runtime.hooks
-        ):
+        is_amqp = self._app.config.transport.startswith("amqp")
+        if is_amqp and self._reader not in self._app._runtime.hooks:
             self._app.add_hook(self._reader)
         if JsonCodec.name not in self._app.codecs:
             self._app.add_codec(JsonCodec())

@@ -114,9 +114,8 @@ def queue_under_limits(
     limits, fair = limits_of_call(call, envelope.queue, None)
     headers = {**envelope.headers, REQUEUED: envelope.headers.get(REQUEUED, 0) + 1, LIMITED: 1}
     limited = replace(envelope, limits=limits, fair=fair, eta=None, headers=headers)
-    raise RetryJob(
-        "limits", delay=0.0, envelope=ctx._runtime.seal_envelope(limited), unlimited=True
-    )
+    sealed = ctx._runtime.seal_envelope(limited)
+    raise RetryJob("limits", delay=0.0, envelope=sealed, unlimited=True)
 
 
 def _free_id(app: Celery, task_id: str, headers: Mapping[str, Any]) -> None:

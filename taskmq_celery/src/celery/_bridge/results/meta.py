@@ -25,13 +25,7 @@ from taskmq.states import TERMINAL
 from taskmq.transport.documents.workflow_plans import COLLECT
 from taskmq_celery.codec import IGNORED, StoredResult
 from taskmq_celery.execution.worker_lost import worker_lost_message
-from taskmq_celery.message import (
-    EDITED,
-    JOIN_MEMBER,
-    JOIN_NESTED,
-    JOIN_SINGLE,
-    NO_JOB_ID,
-)
+from taskmq_celery.message import EDITED, JOIN_MEMBER, JOIN_NESTED, JOIN_SINGLE, NO_JOB_ID
 
 if TYPE_CHECKING:
     from celery._bridge.engine_app import CeleryEngine

@@ -10,12 +10,7 @@ from typing import Any, Protocol
 
 from taskmq import Config
 from taskmq.base.clock import boot_time
-from taskmq.base.stall_detection import (
-    MAX_STORE_CALL,
-    STORE_TIMEOUT,
-    LoopPhase,
-    StallDetector,
-)
+from taskmq.base.stall_detection import MAX_STORE_CALL, STORE_TIMEOUT, LoopPhase, StallDetector
 from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.transport import Ack, Delivery, Exchange, LeaseStatus, Reservation, Settlement
 from taskmq.transport.lease_grace import grace_period

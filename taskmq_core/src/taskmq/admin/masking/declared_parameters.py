@@ -43,18 +43,14 @@ def declare_parameters(runtime: StoreOwner) -> None:
 
     A task that takes only ``*args`` may be a stub, so it does not replace another's names.
     """
-    inspectable = (
-        name for name in task_names(runtime) if signature_of_task(runtime, name) is not None
-    )
+    inspectable = (x for x in task_names(runtime) if signature_of_task(runtime, x) is not None)
     found = {name: parameters_of(runtime, name) for name in inspectable}
     own = {
         name: msgspec.json.encode(replace(each, secret_names=tuple(runtime.config.secret_names)))
         for name, each in found.items()
         if each.positional or not each.rest
     }
-    stored = (
-        {each.name: each for each in runtime.transport.documents(KIND, list(own))} if own else {}
-    )
+    stored = {one.name: one for one in runtime.transport.documents(KIND, list(own))} if own else {}
     if changes := changes_for(KIND, own, stored):
         runtime.transport.write(changes)
 

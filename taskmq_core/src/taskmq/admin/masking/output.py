@@ -99,9 +99,8 @@ class MaskedCall:
 
     @cached_property
     def redaction(self) -> Redaction:
-        return Redaction.of_call(
-            self._runtime, load_hook(self._runtime.config), *self._call, parameters_of
-        )
+        hook = load_hook(self._runtime.config)
+        return Redaction.of_call(self._runtime, hook, *self._call, parameters_of)
 
 
 class MaskedEnvelope:

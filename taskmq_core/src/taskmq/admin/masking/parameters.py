@@ -102,9 +102,8 @@ def signature_of_task(runtime: TaskOwner, name: str) -> inspect.Signature | None
 
 
 def _signature(runtime: TaskOwner, name: str) -> inspect.Signature | None:
-    if (ports := runtime.operator_ports) is not None and (
-        function := ports.declared_function(name)
-    ):
+    ports = runtime.operator_ports
+    if ports is not None and (function := ports.declared_function(name)):
         return signature_of(function)
     task = runtime.tasks.find(name)
     return None if task is None else task._taskmq_spec.named_signature

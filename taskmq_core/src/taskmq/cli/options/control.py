@@ -4,15 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from .common import (
-    AddCommand,
-    add_filters,
-    add_job_filters,
-    add_json,
-    add_yes,
-    count,
-    seconds,
-)
+from .common import AddCommand, add_filters, add_job_filters, add_json, add_yes, count, seconds
 
 __all__ = ["add_control_commands"]
 

@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from .common import (
-    AddCommand,
-    add_filters,
-    add_json,
-    add_steps,
-    add_yes,
-    count,
-)
+from .common import AddCommand, add_filters, add_json, add_steps, add_yes, count
 
 __all__ = ["add_dlq_commands"]
 

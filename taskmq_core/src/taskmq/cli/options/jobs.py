@@ -5,14 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from .common import (
-    AddCommand,
-    add_filters,
-    add_json,
-    add_steps,
-    count,
-    seconds,
-)
+from .common import AddCommand, add_filters, add_json, add_steps, count, seconds
 
 __all__ = ["add_job_commands"]
 

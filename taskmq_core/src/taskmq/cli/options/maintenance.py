@@ -4,13 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from .common import (
-    AddCommand,
-    add_json,
-    add_yes,
-    count,
-    seconds,
-)
+from .common import AddCommand, add_json, add_yes, count, seconds
 
 __all__ = [
     "add_maintenance_commands",

@@ -7,12 +7,7 @@ from typing import Any, get_args
 
 from taskmq.schedule import Misfire, Overlap
 
-from .common import (
-    AddCommand,
-    add_json,
-    count,
-    seconds,
-)
+from .common import AddCommand, add_json, count, seconds
 
 __all__ = ["add_schedule_commands"]
 

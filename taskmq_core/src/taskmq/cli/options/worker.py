@@ -9,16 +9,7 @@ from typing import Any
 from taskmq.base.stall_detection import STUCK_AFTER
 from taskmq.logs import LEVELS
 
-from .common import (
-    AddCommand,
-    count,
-    duration,
-    int_range,
-    interval,
-    name_list,
-    seconds,
-    size,
-)
+from .common import AddCommand, count, duration, int_range, interval, name_list, seconds, size
 
 __all__ = ["add_worker_commands"]
 

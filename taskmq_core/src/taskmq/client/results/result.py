@@ -370,9 +370,8 @@ class Result(Generic[R]):
                 left = max(0.0, deadline - time.monotonic())
                 is_last = left <= interval
                 try:
-                    record = await self._runtime.result_watcher.finished(
-                        self.id, min(left, interval)
-                    )
+                    watcher = self._runtime.result_watcher
+                    record = await watcher.finished(self.id, min(left, interval))
                 except ResultTimeout as outage:
                     if is_last:
                         cause = outage.__cause__ or outage
@@ -408,9 +407,7 @@ class Result(Generic[R]):
         value = self._runtime.codecs.decode(record.result)
         task = self._task or self._runtime.tasks.find(record.task)
         hint = task._taskmq_spec.result_type if task else None
-        return cast(
-            "R", value if hint is None else convert(value, hint, self._runtime.codecs.adapters)
-        )
+        return cast("R", value if hint is None else convert(value, hint, self.app.codecs.adapters))
 
     def _awaited_ids(self) -> tuple[str, ...]:
         """For the option ``after``."""
@@ -579,11 +576,8 @@ def _is_under_test(runtime: Runtime) -> bool:
 def _timeout_error(runtime: Runtime, record: JobRecord, timeout: float | None) -> ResultTimeout:
     from .wait_diagnosis import why_unfinished  # most waits need no diagnosis
 
-    reasons = (
-        why_unfinished(runtime, record, timeout or 0.0)
-        if runtime.front_end.explains_mistakes
-        else ""
-    )
+    explains = runtime.front_end.explains_mistakes
+    reasons = why_unfinished(runtime, record, timeout or 0.0) if explains else ""
     return timed_out(record, timeout, reasons)
 
 

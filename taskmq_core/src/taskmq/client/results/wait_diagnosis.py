@@ -70,9 +70,7 @@ def why_unfinished(runtime: StoreAccess, job: JobRecord, timeout: float) -> str:
     if blocker.failure is not None:  # The message may hold secrets, and this text is logged.
         failure = msgspec.structs.replace(blocker.failure, message="")
         blocker = msgspec.structs.replace(blocker, failure=failure)
-    reasons = "; ".join(
-        _text(runtime, each) for each in diagnose(blocker, situation)[:MAX_FINDINGS]
-    )
+    reasons = "; ".join(_text(runtime, one) for one in diagnose(blocker, situation)[:MAX_FINDINGS])
     if blocker.id == job.id:
         return reasons
     return f"job {blocker.id} ({blocker.task}) comes before it and is {blocker.state}: {reasons}"
@@ -102,9 +100,8 @@ class WaitCheck:
                 raise ResultTimeout(f"job {job.id} cannot finish: {NO_WORKER}")
             return
         if not self._has_timeout:
-            self._slot_wait = self._slot_wait or SlotWait(
-                runtime.transport, context.id, context.worker
-            )
+            if self._slot_wait is None:
+                self._slot_wait = SlotWait(runtime.transport, context.id, context.worker)
             self._slot_wait.check(blocker, situation)
         if blocker.state is JobState.RUNNING or situation.now - blocker.visible_at < STUCK_AFTER:
             return

@@ -48,16 +48,13 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
     def attach(self) -> None:
         """Add this to the app. It replaces an earlier one, since app factories run repeatedly."""
         app = self.app
-        for earlier in list(app._runtime.middleware):
+        runtime = app._runtime
+        for earlier in list(runtime.middleware):
             if type(earlier) is type(self):
-                app._runtime.middleware.remove(earlier)
-        app._runtime.hooks[:] = [
-            hook for hook in app._runtime.hooks if type(hook) is not type(self)
-        ]
-        if not any(isinstance(each, PropagateTrace) for each in app._runtime.middleware):
-            app._runtime.middleware.prepend(
-                PropagateTrace()
-            )  # OpenTelemetry's middleware continues it.
+                runtime.middleware.remove(earlier)
+        runtime.hooks[:] = [hook for hook in runtime.hooks if type(hook) is not type(self)]
+        if not any(isinstance(each, PropagateTrace) for each in runtime.middleware):
+            runtime.middleware.prepend(PropagateTrace())  # OpenTelemetry's middleware continues it.
         app.add_hook(self)
         app.add_middleware(self)
 
@@ -68,10 +65,8 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
         if self not in self.app._runtime.hooks:
             self.attach()
         self.read_annotations_again()
-        previous, self.app._runtime.host_loop = (
-            self.app._runtime.host_loop,
-            asyncio.get_running_loop(),
-        )
+        previous = self.app._runtime.host_loop
+        self.app._runtime.host_loop = asyncio.get_running_loop()
         try:
             yield
         finally:
@@ -108,9 +103,7 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
         return [self._web_app]
 
     def lifespan(self, app: App) -> AbstractAsyncContextManager[object] | None:
-        is_started = (
-            app._runtime.host_loop is not None
-        )  # by a web server or test client in this process
+        is_started = app._runtime.host_loop is not None  # by a web server or test client
         return None if is_started else self._worker_lifespan()
 
     @asynccontextmanager

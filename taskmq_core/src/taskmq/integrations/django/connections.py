@@ -88,11 +88,7 @@ class ClosingConnections(Middleware):
     def after_run(self, run: Run, state: JobState) -> None:
         call_hook(run.task, "after_return", run.context, state)  # It may use the database.
         app = run.context.app
-        if (
-            not app._runtime.is_eager
-            and not run.task._taskmq_spec.runs_coroutine
-            and not run.killed
-        ):
+        if not (app._runtime.is_eager or run.task._taskmq_spec.runs_coroutine or run.killed):
             for connection in _idle_connections():
                 connection.close()
                 if app._runtime.send_to_worker is not None:

@@ -63,9 +63,7 @@ class ConvertedDjangoApp(ConvertedApp, DjangoApp):
         super()._set_up()
         keeps_persistent = follows_5_6(self.conf, Choice.PERSISTENT_CONNECTIONS)
         if apps.ready and not (keeps_persistent or self.conf.given("db_reuse_max")):
-            self._runtime.middleware.prepend(
-                ClosingConnections()
-            )  # It ends after the signal handlers.
+            self._runtime.middleware.prepend(ClosingConnections())  # ends after signal handlers
 
     def _discover(self) -> None:
         """Only `autodiscover_tasks` imports the tasks of installed apps."""

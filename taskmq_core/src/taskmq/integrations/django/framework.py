@@ -81,11 +81,8 @@ class DjangoFramework(Framework):
         _allow_orm_in_hooks()
         _thread.is_in_hook = True
         try:
-            with (
-                _shared(callers)
-                if (callers := _callers_connections.get())
-                else _borrowed(runtime.app)
-            ):
+            callers = _callers_connections.get()
+            with _shared(callers) if callers else _borrowed(runtime.app):
                 yield
         finally:
             _thread.is_in_hook = False

@@ -12,7 +12,6 @@ from flask import Flask, current_app, has_app_context
 from werkzeug.local import LocalProxy
 
 from taskmq import App, Config, ConfigError, Middleware
-from taskmq.client.front_end import FrontEnd
 from taskmq.client.runtime import Runtime
 from taskmq.codec import Codec
 from taskmq.hooks import WorkerHook
@@ -34,6 +33,7 @@ NOT_INITIALIZED = "the TaskMQ extension has no Flask app yet: call init_app(app)
 
 class _FlaskRuntime(Runtime):
     app: TaskMQ
+    reads_settings_later = True
 
     @property
     def transport(self) -> Transport:
@@ -45,10 +45,6 @@ class _FlaskRuntime(Runtime):
                 "apps with different stores each need their own TaskMQ()"
             )
         return super().transport
-
-
-class _FlaskFrontEnd(FrontEnd):
-    reads_settings_later = True
 
 
 class TaskMQ(App):
@@ -65,7 +61,6 @@ class TaskMQ(App):
     """
 
     _runtime_class = _FlaskRuntime
-    _front_end_class = _FlaskFrontEnd
 
     def __init__(
         self,

@@ -96,9 +96,8 @@ class ReplyReader:
             if isinstance(report, Started):
                 child.current, child.job_started_at = report.seq, report.at
                 if self._on_job_start is not None:
-                    _announce_start(
-                        self._runtime, self._on_job_start, child.outstanding[report.seq]
-                    )
+                    started = child.outstanding[report.seq]
+                    _announce_start(self._runtime, self._on_job_start, started)
             elif isinstance(report, Ended):
                 delivery = child.take(report.seq)
                 child.current = 0

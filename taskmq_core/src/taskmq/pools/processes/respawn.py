@@ -14,12 +14,7 @@ from taskmq.errors import ConfigError
 from .child_state import Channel, ChildState
 from .control import Command
 from .dispatcher import Dispatcher
-from .forkserver_client import (
-    ChildExited,
-    ForkServerClient,
-    ForkServerLost,
-    describe_exit,
-)
+from .forkserver_client import ChildExited, ForkServerClient, ForkServerLost, describe_exit
 
 __all__ = ["RespawnBackoff", "Respawner"]
 

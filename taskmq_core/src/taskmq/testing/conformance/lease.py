@@ -5,15 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from taskmq.states import Event, JobState
-from taskmq.transport import (
-    Ack,
-    Defer,
-    LeaseStatus,
-    Nack,
-    Release,
-    RetryLater,
-    Settled,
-)
+from taskmq.transport import Ack, Defer, LeaseStatus, Nack, Release, RetryLater, Settled
 
 from .case import case
 from .checks import equal, holds, near

@@ -14,11 +14,7 @@ from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, Unknow
 from taskmq.jobs.envelope import Sealed, fingerprint
 from taskmq.records import Dropped, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.states import TERMINAL, Event, JobState
-from taskmq.transport import (
-    Delivery,
-    Enqueued,
-    LeaseStatus,
-)
+from taskmq.transport import Delivery, Enqueued, LeaseStatus
 from taskmq.transport.revival import REVIVABLE
 
 from .capacity import CapacityExceeded, to_drop

@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from taskmq.records import (
-    WORKER_MEMORY,
-    Held,
-    JobFilter,
-    JobRecord,
-    MaintenanceReport,
-    QueueStats,
-)
+from taskmq.records import WORKER_MEMORY, Held, JobFilter, JobRecord, MaintenanceReport, QueueStats
 
 from . import terminal_states
 from .job import Job

@@ -15,7 +15,7 @@ from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.jobs.options import Options
 from taskmq.records import JobRecord
 from taskmq.transport.event_source import JobEvent
-from taskmq.transport.job_sending import NewJob
+from taskmq.transport.remote_control import NewJob
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of

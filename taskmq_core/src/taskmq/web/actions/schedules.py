@@ -49,9 +49,7 @@ def _stored_schedule(context: Context, fields: Fields) -> Iterator[str]:
     try:
         yield name
     except UnknownSchedule:
-        listed = (
-            each for source in context.app._runtime.external_schedules() for each in source.all()
-        )
+        listed = (x for source in context.app._runtime.external_schedules() for x in source.all())
         if any(each.name == name for each in listed):
             raise ConfigError(
                 f"schedule {name!r} is not in the store: change it in beat_schedule or in "

@@ -64,9 +64,8 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
         for name in sorted(names)
     ]
     if context.job_monitor is not None:
-        observed.correct_queue_rows(
-            context.job_monitor, rows, snapshot, context.app._runtime.clock.now()
-        )
+        now = context.app._runtime.clock.now()
+        observed.correct_queue_rows(context.job_monitor, rows, snapshot, now)
     return {"queues": rows, "sampled_at": snapshot.at}
 
 

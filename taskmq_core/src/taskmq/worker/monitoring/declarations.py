@@ -7,9 +7,9 @@ from collections.abc import Container, Iterable
 from functools import cache
 
 from taskmq.admin.masking.declared_parameters import declare_parameters
-from taskmq.admin.queue_control import live_workers
 from taskmq.client.named_calls import MAX_AGE_OF_MISS
 from taskmq.client.pending_rules import hand_over_waiting_jobs
+from taskmq.client.queue_operations import live_workers
 from taskmq.client.runtime import Runtime
 from taskmq.client.task_declarations import declarations_of, tasks_with_rules
 from taskmq.errors import TransportUnavailable

@@ -19,15 +19,7 @@ from taskmq.execution.timings import Times, add_times
 from taskmq.jobs.envelope import load
 from taskmq.jobs.failures import type_of
 from taskmq.records import Dropped
-from taskmq.transport import (
-    Ack,
-    DeadLetter,
-    Delegate,
-    Documents,
-    Nack,
-    RetryLater,
-    Revoke,
-)
+from taskmq.transport import Ack, DeadLetter, Delegate, Documents, Nack, RetryLater, Revoke
 
 __all__ = ["HistoryRecorder"]
 

@@ -113,9 +113,7 @@ class OrphanedDocuments:
         from . import job_log_pruning
 
         store, now = self._runtime.transport, self._runtime.clock.now()
-        if (
-            not self._runtime.config.job_logs
-        ):  # logs must also go after the setting was switched off
+        if not self._runtime.config.job_logs:  # logs must also go after it was switched off
             job_log_pruning.prune_leftovers(store, now)
         if not self.may_be_orphaned and activity == self._activity:
             return

@@ -13,15 +13,7 @@ from taskmq.jobs.deliveries import MAX_BATCH_BYTES, goes_behind, is_full, size_o
 from taskmq.jobs.envelope import Sealed
 from taskmq.records import Readied
 from taskmq.states import JobState
-from taskmq.transport import (
-    Ack,
-    Delegate,
-    Delivery,
-    Exchange,
-    Reservation,
-    RetryLater,
-    Settlement,
-)
+from taskmq.transport import Ack, Delegate, Delivery, Exchange, Reservation, RetryLater, Settlement
 from taskmq.transports._weighted_queues import Turns
 from taskmq.transports.memory.reserve import lease, needs_free_slot, open_queues, quotas_left
 from taskmq.transports.memory.settle import settle

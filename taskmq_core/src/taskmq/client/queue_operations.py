@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Protocol
+from functools import partial
 
-from taskmq.base.clock import Clock
+from taskmq.admin.control import BATCH, author, note, revoke_handles, revoke_where, whoami
 from taskmq.base.slices import pages_of
 from taskmq.base.warn_once import warn_once
 from taskmq.errors import ConfigError
@@ -14,23 +14,9 @@ from taskmq.records import JobFilter, JobRecord, PausedQueue, WorkerRecord
 from taskmq.transport import Transport
 from taskmq.transport.documents.declarations import KIND, scope_headers_of
 
-from .control import BATCH, author, note, revoke_handles, revoke_where, whoami
-from .operator_ports import OperatorPorts
+from .runtime import Runtime
 
 __all__ = ["QueueOperations", "live_workers"]
-
-
-class StoreOwner(Protocol):
-    @property
-    def clock(self) -> Clock: ...
-    @property
-    def transport(self) -> Transport: ...
-    @property
-    def job_store(self) -> Transport: ...
-    @property
-    def operator_ports(self) -> OperatorPorts | None: ...
-    @property
-    def scope_headers(self) -> tuple[str, ...]: ...
 
 
 def live_workers(store: Transport, now: float) -> list[WorkerRecord]:
@@ -40,7 +26,7 @@ def live_workers(store: Transport, now: float) -> list[WorkerRecord]:
 class QueueOperations:
     """Base class of `taskmq.App`: the operations that need only its store."""
 
-    _runtime: StoreOwner
+    _runtime: Runtime
 
     def check_connection(self) -> None:
         """Make one request to the store. Raises `TransportError` if it fails."""
@@ -113,13 +99,8 @@ class QueueOperations:
                 raise ConfigError("headers= needs key=, and takes only middleware's scope_headers")
             key = scoped_key(key, headers, names)
         wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
-        count = revoke_where(
-            self._runtime.job_store,
-            wanted,
-            terminate=terminate,
-            by=author(by),
-            ports=self._runtime.operator_ports,
-        )
+        store, ports = self._runtime.job_store, self._runtime.operator_ports
+        count = revoke_where(store, wanted, terminate=terminate, by=author(by), ports=ports)
         if not count and key and headers is None and (names := self._scope_headers()):
             warn_once(
                 "unscoped key",
@@ -132,7 +113,7 @@ class QueueOperations:
     def _scope_headers(self) -> list[str]:
         """Those of this app's middleware, and those that a call by name gets from workers."""
         declared = scope_headers_of(each.data for each in self._runtime.transport.documents(KIND))
-        return sorted({*self._runtime.scope_headers, *declared})
+        return sorted({*self._runtime.middleware.scope_headers, *declared})
 
     def revoke_jobs(self, ids: object, *, terminate: bool = False, by: str | None = None) -> int:
         """Like `revoke`, for one job id or an iterable of them. An id is a string or a UUID.
@@ -144,19 +125,9 @@ class QueueOperations:
         given = ids if isinstance(ids, Iterable) and not isinstance(ids, str | bytes) else [ids]
         wanted = [each.decode() if isinstance(each, bytes) else str(each) for each in given if each]
         wanted, name = list(dict.fromkeys(wanted)), author(by)
-        batches = pages_of(wanted, BATCH)
-        return sum(
-            sum(
-                revoke_handles(
-                    self._runtime.job_store,
-                    ids,
-                    terminate=terminate,
-                    by=name,
-                    ports=self._runtime.operator_ports,
-                )
-            )
-            for ids in batches
-        )
+        runtime, batches = self._runtime, pages_of(wanted, BATCH)
+        revoke = partial(revoke_handles, terminate=terminate, by=name, ports=runtime.operator_ports)
+        return sum(sum(revoke(runtime.job_store, ids)) for ids in batches)
 
     def revoked(
         self,
