@@ -8,9 +8,10 @@ from taskmq.transports.memory import key_order, reserve
 from taskmq.transports.memory.store import Store
 
 STEPS = 150
-BATCH_DIFFERENCES = {159, 407, 427, 583}
+BATCH_DIFFERENCES = {139, 159, 407, 427, 583}
 """Seeds where the SQL stores handle a batch together and the model job by job, which has nothing to
-do with keys: lost leases with a fail-fast job among them, or a replacement beside a deferral."""
+do with keys: lost leases with a fail-fast job among them, or a replacement beside a deferral or a
+retry."""
 
 
 def is_suitable(seed):

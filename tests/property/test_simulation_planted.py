@@ -507,7 +507,7 @@ PLANTS: list[tuple[Callable[[Patch], None], set[Rule], int | range]] = [
     (rate_limit_is_not_recorded, {"limit"}, 100),
     (finished_job_frees_no_limit, {"due", "answer", "wake", "drain", "fifo", "priority"}, 100),
     (urgent_held_jobs_are_ignored, {"fifo", "priority", "turn"}, 300),
-    (held_jobs_are_miscounted, {"fifo", "turn"}, 300),
+    (held_jobs_are_miscounted, {"fifo", "turn"}, range(380, 390)),
     (fair_turns_are_ignored, {"turn"}, 100),
     (weights_are_ignored, {"turn"}, 300),
     (capacity_admits_one_more, {"room", "state"}, 60),

@@ -205,7 +205,7 @@ def test_aenqueue_needs_no_sync_thread_outside_transactions(hops):
 
     Order.objects.count()
     result = asyncio.run(main())
-    assert len(hops) == (1 if app._runtime.store_name == "sqlite://" else 0)
+    assert not hops
     header = {"backend": "default", "priority": 37, "run_after": None}
     assert load(app.result(result.id).record.envelope).headers == {"django_tasks": header}
     assert finish(result).return_value == 3
