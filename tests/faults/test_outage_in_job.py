@@ -166,7 +166,7 @@ def test_the_threads_of_a_job_wait_too(fleet, pool):
 
 def test_the_outage_of_another_apps_store_is_raised(outage, redis_url, caplog):
     own = outage.enter_context(App(Config(transport="memory://")))
-    outage.context.app, other = own, outage.app
+    outage.context._runtime, other = own._runtime, outage.app
     calls = [
         lambda: other.call("other").submit(),
         lambda: asyncio.run(other.call("other").asubmit()),

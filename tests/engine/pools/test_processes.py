@@ -157,7 +157,7 @@ def test_short_jobs_are_sent_ahead_and_long_ones_are_not() -> None:
 
 def test_a_job_behind_an_overdue_one_moves_to_a_child_that_is_busy_too() -> None:
     children = {number: ChildState(number, Channel(), number) for number in (1, 2)}
-    dispatcher, (slow, other) = Dispatcher(children._runtime, None), children.values()
+    dispatcher, (slow, other) = Dispatcher(children, None), children.values()
     slow.ready = other.ready = True
     dispatcher.runtimes.add(0.01)
     dispatcher.pending += [DELIVERY] * 5

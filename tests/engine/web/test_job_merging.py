@@ -23,7 +23,7 @@ def context(stack):
     sampler = Sampler(app, monitor)
     stack.callback(app.close)
     stack.callback(sampler.stop)
-    return Context(app, sampler, JobData(app, None), frozenset())
+    return Context(app, sampler, JobData(app._runtime, None), frozenset())
 
 
 def listed(context, **fields):

@@ -52,7 +52,7 @@ def shown(redact, *events):
     (job,) = state.get(["a"])
     with closing(App(Config(transport="memory://"))) as app:
         app.task(name="t")(lambda user=None, **others: None)
-        data = JobData(app, redact)
+        data = JobData(app._runtime, redact)
         parts = data.row(job), data.arguments(job), data.result(job)
         return str((*parts, data.redaction(job).with_errors().failure))
 

@@ -189,7 +189,7 @@ def _masked_jobs(task: Any) -> list[MaskedJob]:
     args, named = request.args or (), dict(request.kwargs or {})
     with suppress(TypeError, ValueError):  # the native app does not know this task's signature
         named |= signature_of(task.run).bind_partial(*args).arguments
-    call = MaskedCall(task.app.engine, task.name, args, named)
+    call = MaskedCall(task.app.engine._runtime, task.name, args, named)
     return (
         [call] if job is None else [call, MaskedEnvelope(job._runtime, job.envelope, job.delivery)]
     )

@@ -279,7 +279,7 @@ def enqueue(
         ):
             stored: Sequence[Enqueued] = [_send(app, foreign, sealed[0].envelope)]
         else:
-            stored = call_in_job(lambda: app.transport.enqueue(sealed), app)
+            stored = call_in_job(lambda: app.transport.enqueue(sealed), app._runtime)
     except retried:
         raise
     except BaseException as error:

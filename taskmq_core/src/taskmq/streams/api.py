@@ -172,7 +172,8 @@ class Streams:
         if not commands:
             return []
         server = self._publishers.get(self._url or self._app.config.transport, stream)
-        return [each.decode() for each in call_in_job(partial(server.publish, commands), self._app)]
+        ids = call_in_job(partial(server.publish, commands), self._app._runtime)
+        return [each.decode() for each in ids]
 
     async def apublish(
         self,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from taskmq.jobs.envelope import Envelope, Sealed, has_keys
+from taskmq.jobs.envelope import Envelope, Sealed
 
 __all__ = ["all_plain", "is_unconstrained"]
 
@@ -12,7 +12,8 @@ __all__ = ["all_plain", "is_unconstrained"]
 def is_unconstrained(sealed: Sealed) -> bool:
     """Whether a job has no key of any kind and no limits, and its queue has no capacity."""
     envelope = sealed.envelope
-    return sealed.capacity is None and envelope.fair is None and not has_keys(envelope)
+    keys = envelope.key, envelope.unique, envelope.fair  # `has_keys` would cost each submit a call
+    return keys == (None, None, None) and not envelope.limits and sealed.capacity is None
 
 
 def all_plain(batch: Iterable[Sealed], is_plain: Callable[[Sealed], bool]) -> bool:

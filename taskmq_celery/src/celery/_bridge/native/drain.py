@@ -126,10 +126,11 @@ class _ContextInEngine(TaskContext):
     __slots__ = ("_original",)
 
     def __init__(self, original: TaskContext, app: App) -> None:
-        self._original, self.app = original, app
+        self._original, self.app, self._runtime = original, app, app._runtime
 
     def __getattr__(self, name: str) -> object:  # called for each slot that is not set here
         return getattr(self._original, name)
 
     def __setattr__(self, name: str, value: object) -> None:
-        object.__setattr__(self if name in ("_original", "app") else self._original, name, value)
+        is_own = name in ("_original", "_runtime", "app")
+        object.__setattr__(self if is_own else self._original, name, value)
