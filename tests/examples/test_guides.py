@@ -81,6 +81,7 @@ MATRIX = {
 IN_CI = [
     (undisturbed, "rabbitmq", "asyncio"),
     (deploy, "sqlite", "processes"),
+    (forced_deploy, "sqlite", "threads"),
     (kill, "same_database", "asyncio"),
     (restart, "postgres", "threads"),
     (failover, "redis", "asyncio"),

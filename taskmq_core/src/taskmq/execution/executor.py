@@ -252,7 +252,7 @@ class Executor:
         if job.run is not None:
             job.run.result = result
             if context.delayed_hooks or job.is_published:
-                await self._announce(job, job.run, settlement, caller)
+                return await self._announce(job, job.run, settlement, caller)
         return settlement
 
     async def _raised(self, job: Started, error: BaseException, caller: Caller) -> Settlement:
@@ -274,18 +274,23 @@ class Executor:
         if is_interrupted:
             settlement = interrupted_settlement(attempt.delivery)
         if job.run is not None:
-            await self._announce(job, job.run, settlement, caller)
+            return await self._announce(job, job.run, settlement, caller)
         return settlement
 
     async def _announce(
         self, job: Started, run: Run, settlement: Settlement, caller: Caller
-    ) -> None:
-        """Make the outcome readable if the app asks for that, and then call its hooks."""
+    ) -> Settlement:
+        """Make the outcome readable if the app asks for that, and then call its hooks. If the
+        worker interrupts them, the job runs again, as after a kill: they may have work left."""
         if job.is_published and self._publisher is not None:
             await caller.call_blocking(self._publisher.publish, run, settlement)
         hooks, job.context.delayed_hooks = job.context.delayed_hooks, None
         for name, value in hooks or ():
             await caller.hook(job, name, value)
+        if hooks and job.context.is_interrupted and self._runtime.front_end.has_native_tasks:
+            is_repeatable = job.attempt.envelope.ack != "on_receipt"
+            return interrupted_settlement(job.attempt.delivery) if is_repeatable else settlement
+        return settlement
 
     async def _end(
         self, job: Started, settlement: Settlement, elapsed: float, caller: Caller
