@@ -19,7 +19,9 @@ from taskmq_migrate.rule import PythonRule
 
 MISSING = OF_CELERY - OF_CONVERTED - OF_NATIVE
 NO_ATTRIBUTE = "a converted task has no such attribute; replace this use"
-NOT_ASSIGNED = "a converted task's options are not assigned; pass this one to its decorator"
+NOT_ASSIGNED = (
+    "a converted task's options are not assigned; pass this one to its decorator, in celery={...}"
+)
 
 
 class TaskUses(PythonRule):

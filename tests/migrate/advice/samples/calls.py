@@ -70,7 +70,7 @@ SAMPLES = [
         "members_of_a_task",
         [
             "backend: a converted task has no such attribute; replace this use",
-            "pass this one to its decorator",
+            "pass this one to its decorator, in celery={...}",
         ],
         """
         @app.task
@@ -82,7 +82,7 @@ SAMPLES = [
             return [note.max_retries, note.backend.get_state("unknown")]
         """,
         {
-            "\ndef note": "(max_retries=5)\ndef note",
+            "\ndef note": '(celery={"max_retries": 5})\ndef note',
             "note.max_retries = 5": "",
             'note.backend.get_state("unknown")': 'note.AsyncResult("unknown").state',
         },
