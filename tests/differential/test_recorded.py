@@ -12,7 +12,7 @@ from tests.real_celery import CELERY_5_6, CELERY_5_7, following
 
 from . import recorded
 from .intended import DIFFERENCES, Difference, explained
-from .sides import ShimWithWorker, Side, shim, shim_with_worker
+from .sides import Side, shim, shim_with_worker
 
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header=False")
 
@@ -59,13 +59,14 @@ def side(
     ],
     indirect=["side"],
 )
-def test_outcomes_match_the_celery_recording(side: Side, part: int, release: str) -> None:
+def test_outcomes_match_the_celery_recording(side: Side, part: int, release: str, request) -> None:
+    in_messages = request.node.callspec.params["side"] in ("redis", "rabbitmq")
     found = recorded.load(release)[part::SLICES]
     ours = side.run([canvas for canvas, _ in found])
     wrong = [
         (json.dumps(canvas), theirs, outcome)
         for (canvas, theirs), outcome in zip(found, ours, strict=True)
-        if explained(canvas, theirs, outcome, in_messages=isinstance(side, ShimWithWorker)) is None
+        if explained(canvas, theirs, outcome, in_messages=in_messages) is None
     ]
     assert not wrong, f"{len(wrong)} canvases differ, such as {wrong[0]}"
 

@@ -65,6 +65,7 @@ def test_every_success_on_redis_is_listed_once_with_its_arguments(
 ):
     site = deploy(redis_url)
     site.configure(f"result_backend={redis_url!r}, taskmq_recent_successes=20")
+    site.app.task(name="note", shared=False)(lambda text: None)  # or its argument is hidden
     start_worker(site)
     web = watch(site)
     web.wait_for_events()

@@ -13,12 +13,12 @@ SAMPLES = [
             return 1
 
         def observe():
-            return [work.apply(["a"], task_id="a").result, work.delay("b").ready()]
+            return [echo.apply([1], task_id="a").result, work.delay("b").ready()]
         """,
         {
             ", store_result=False": "",
             "task_id=key, ": "",
-            'work.apply(["a"], task_id="a").result': 'work("a")',
+            'echo.apply([1], task_id="a").result': "echo(1)",
         },
         [1, True],
     ),

@@ -52,7 +52,7 @@ SAMPLES = [
             "xmap(echo.s(), [2, 3])": "group(echo.s(item) for item in [2, 3])",
             "redis>=5": "kombu\nredis>=5",
         },
-        [1, 1, [2, 3], 4, ["MainProcess", 0, "a", "news", "SUCCESS"]],
+        [1, 1, [2, 3], 4, ["MainProcess", 0, " a", "news", "SUCCESS"]],
         more={
             "outcomes.py": "from celery.states import *\n\nGOOD = SUCCESS\n",
             "config.py": 'INSTALLED_APPS = ["celery"]\n',
