@@ -45,8 +45,8 @@ NAMES = {
         start_consumer_span start_producer_span
     """,
     "workers": """
-        Health LIBRARIES UNWIND_GRACE WAKE_SIGNALS Worker WorkerReport flush_standard_streams
-        interrupt_threads is_patched
+        Health UNWIND_GRACE WAKE_SIGNALS Worker WorkerReport flush_standard_streams
+        interrupt_threads
     """,
     "workflows": "Chain Chord Composition Group GroupResult Step StepSource chain",
 }

@@ -122,7 +122,7 @@ def async_and_native_tasks(shop):
         ("redis_without_lua", "prefork", ""),
         extended("sqlite", "asyncio", ""),
         extended("postgres", "threads", ""),
-        extended("redis", "gevent", "worker"),
+        ("redis", "gevent", "worker"),
         extended("redis+messages", "asyncio", ""),
         extended("redis+prefix", "solo", ""),
         extended("redis+pickle", "threads", ""),

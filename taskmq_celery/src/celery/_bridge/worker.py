@@ -18,15 +18,9 @@ from celery._bridge.execution.custom_strategies import TakenJobs
 from taskmq import App, Config, Rate
 from taskmq.base.celery.start_method import start_method_of_billiard
 from taskmq.base.environment import variable_value
+from taskmq.base.threads.greenlets import LIBRARIES, is_patched
 from taskmq.errors import ConfigError, TransportError
-from taskmq.frontend.workers import (
-    LIBRARIES,
-    WAKE_SIGNALS,
-    Worker,
-    WorkerReport,
-    interrupt_threads,
-    is_patched,
-)
+from taskmq.frontend.workers import WAKE_SIGNALS, Worker, WorkerReport, interrupt_threads
 from taskmq.hooks import MOST_HELD, WorkerHook
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates

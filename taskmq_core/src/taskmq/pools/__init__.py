@@ -7,11 +7,12 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from taskmq.base.threads.greenlets import LIBRARIES
 from taskmq.errors import ConfigError
 from taskmq.plugins import PREFIX
 
 from .base import Done, Execute, Pool, RunningJob, Setting
-from .green import LIBRARIES, GreenPool
+from .green import GreenPool
 from .solo import SoloPool
 from .threads import ThreadPool
 

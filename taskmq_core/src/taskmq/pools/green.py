@@ -6,13 +6,13 @@ needs a lock. A job can be interrupted only while it waits.
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections import deque
 from collections.abc import Sequence
 from importlib import import_module
 from typing import Any
 
+from taskmq.base.threads.greenlets import is_patched
 from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled
 from taskmq.execution.executor import internal_error_outcome, run_one
 from taskmq.execution.interruption import UNWIND_GRACE, is_at_most_once
@@ -24,18 +24,7 @@ from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, Setting, was_interrupted
 
-__all__ = ["LIBRARIES", "GreenPool", "is_patched"]
-
-LIBRARIES = ("eventlet", "gevent")
-
-
-def is_patched(library: str) -> bool:
-    """Whether ``library`` has patched this process's threads."""
-    if library == "gevent":
-        monkey = sys.modules.get("gevent.monkey")
-        return monkey is not None and bool(monkey.is_module_patched("threading"))
-    patcher = sys.modules.get("eventlet.patcher")
-    return patcher is not None and bool(patcher.is_monkey_patched("thread"))
+__all__ = ["GreenPool"]
 
 
 class GreenPool(InProcess):

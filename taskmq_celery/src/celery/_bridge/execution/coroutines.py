@@ -128,6 +128,8 @@ def run_coroutine(app: Celery, value: Any) -> Any:
         return value
     import asyncio  # slow to import
 
+    from taskmq.base.threads.event_loops import run_on_new_loop
+
     with _green_lock if app._is_green_worker else nullcontext():
         try:
             asyncio.get_running_loop()
@@ -137,7 +139,7 @@ def run_coroutine(app: Celery, value: Any) -> Any:
             return value
         loop = caller_loop.get() or app._worker_loop
         if loop is None or not loop.is_running():
-            return asyncio.run(value)
+            return run_on_new_loop(value)
     from celery._bridge.aio.body import run_on_loop
 
     return run_on_loop(loop, value)

@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager
 from contextvars import Context, copy_context
 from typing import Any, Generic, TypeVar
 
+from .greenlets import LIBRARIES, is_patched
 from .supervision import SupervisedThread
 
 __all__ = [
@@ -20,6 +21,7 @@ __all__ = [
     "captured",
     "in_context",
     "run_coroutine",
+    "run_on_new_loop",
     "running_loop",
 ]
 
@@ -119,9 +121,22 @@ def run_coroutine(coroutine: Coroutine[Any, Any, T], loop: asyncio.AbstractEvent
     if loop is not None and can_wait_for(loop):
         return asyncio.run_coroutine_threadsafe(captured(coroutine), loop).result()()
     if running_loop() is None:
-        return asyncio.run(coroutine)
+        return run_on_new_loop(coroutine)
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(copy_context().run, asyncio.run, coroutine).result()
+
+
+def run_on_new_loop(coroutine: Coroutine[Any, Any, T]) -> T:
+    """``asyncio.run``, also in a greenlet."""
+    return asyncio.run(_with_wakeups(coroutine) if any(map(is_patched, LIBRARIES)) else coroutine)
+
+
+async def _with_wakeups(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Other greenlets look like the loop's own thread, so Python 3.14 does not wake the loop for
+    their results."""
+    if isinstance(loop := asyncio.get_running_loop(), asyncio.BaseEventLoop):
+        vars(loop)["call_soon"] = loop.call_soon_threadsafe
+    return await coroutine
 
 
 async def captured(coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
