@@ -1,5 +1,6 @@
 """Steps in Celery tasks, with live workers."""
 
+import contextlib
 import signal
 import time
 
@@ -8,10 +9,12 @@ from tests.waiting import PATIENCE, wait_for
 
 import taskmq
 from celery import chord, signals
+from celery._bridge.steps import signals as mailboxes
 from celery.exceptions import TaskRevokedError
 from taskmq.errors import JobFinished, UnknownJob
 from taskmq.jobs.envelope import load
 from taskmq.records import JobFilter
+from taskmq.transport import checkpoints_of
 
 pytestmark = pytest.mark.integration
 
@@ -171,6 +174,23 @@ def test_signals_reach_a_replacement_that_is_taken_after_its_task_has_ended(depl
         result.signal("approval", year)
     shop.start("solo", C_FORCE_ROOT="1")
     assert result.get(PATIENCE) == 2
+
+
+@pytest.mark.parametrize("broker", ["redis+messages", extended("rabbitmq+messages")])
+def test_a_signal_that_an_earlier_job_consumed_is_not_delivered_again(deploy, broker):
+    """Its sender is slow, and gives it to the job after the one that took it from the mailbox."""
+    shop = deploy(broker)
+    result, store = shop.tasks["renews"].delay(1), shop.app.engine.transport
+    result.signal("approval", "first")
+    late = mailboxes._read(shop.app, [result.id])[result.id].signals
+    shop.start("solo")
+    wait_for(lambda: mailboxes._is_continued(shop.app, result.id))
+    wait_for(lambda: shop.notes("task_postrun", result.id, "SUSPENDED"))
+    shop.wait_until_waiting(result)
+    assert checkpoints_of(store).wake(result.id, late)
+    with contextlib.suppress(JobFinished):
+        result.signal("approval", "second")
+    assert result.get(PATIENCE) == "second"
 
 
 def test_a_task_that_a_message_has_replaced_can_be_revoked_while_it_waits(deploy):

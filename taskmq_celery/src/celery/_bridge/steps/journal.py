@@ -67,12 +67,20 @@ class WorkerJournal(CeleryJournal):
         self._celery_app = celery_app
         self._is_prepared = not self.is_stored
         self._preparing = threading.Lock()
+        self._consumed: list[int] = []
 
     @property
     def records(self) -> Records:
         if not self._is_prepared:
             self._prepare()
         return super().records
+
+    def _read(self) -> Records:
+        known = super()._read()
+        for name, signal in known.unconsumed_signals().items():
+            if signal.order in self._consumed:
+                del known.signals[name]
+        return known
 
     def _prepare(self) -> None:
         if is_broker_message(self._celery_app.conf, self.context.envelope):
@@ -86,7 +94,7 @@ class WorkerJournal(CeleryJournal):
         envelope = self.context.envelope
         headers = message_parts(envelope)[0] if MESSAGE in envelope.headers else envelope.headers
         try:
-            collect_signals(
+            self._consumed = collect_signals(
                 self._celery_app,
                 task_id_of(envelope),
                 self.context.id,

@@ -41,6 +41,7 @@ __all__ = [
 ]
 
 QUEUED = (JobState.QUEUED, JobState.RETRYING, JobState.WAITING)
+MAX_CONSUMED = 256
 
 
 class Mailbox(msgspec.Struct, array_like=True):
@@ -53,6 +54,9 @@ class Mailbox(msgspec.Struct, array_like=True):
     copies: dict[str, bytes] = {}
     """Signals that were given to a job without steps, for the task that may replace it. That job
     may have looked for signals to leave just before, and be deleted with them."""
+    consumed: list[int] = []
+    """The ``order`` of the signals that earlier jobs have consumed last. A slow sender may still
+    give one of them to a later job."""
 
     @property
     def is_continued(self) -> bool:
@@ -137,8 +141,9 @@ def has_finished(app: Celery, task_id: str) -> bool:
     return is_wanted(app.conf.result_backend) and bool(app.AsyncResult(task_id).ready())
 
 
-def collect_signals(app: Celery, task_id: str, job_id: str, *, is_replacement: bool) -> None:
-    """Move the signals in a task's mailbox to its running job. Raises `OperationalError`."""
+def collect_signals(app: Celery, task_id: str, job_id: str, *, is_replacement: bool) -> list[int]:
+    """Move the signals in a task's mailbox to its running job, and return `Mailbox.consumed`.
+    Raises `OperationalError`."""
     alias = None if job_id == task_id else job_id
     mailbox = _read(app, [task_id]).get(task_id, Mailbox())
     if mailbox.job != alias:
@@ -149,17 +154,18 @@ def collect_signals(app: Celery, task_id: str, job_id: str, *, is_replacement: b
         mailbox = pass_on_signals(app, task_id, earlier) or mailbox
     waiting = mailbox.copies | mailbox.signals
     if not waiting:
-        return
+        return mailbox.consumed
     # Any other task has the originals of the copies, or they are for an earlier task with its id.
     taken = waiting if is_replacement else mailbox.signals
     with translated():
         store = engine_for(app).transport
         if taken and not checkpoints_of(store).wake(job_id, taken):
-            return
+            return mailbox.consumed
         _update(app, task_id, lambda box: box.discard(waiting))
         found = store.documents(MAILBOX, [task_id])
         if found and custom_states.payload_of(found[0]) == _encode(Mailbox()):
             custom_states.remove(store, found)
+    return mailbox.consumed
 
 
 def leave_signals(app: Celery, task_id: str, job_id: str) -> None:
@@ -174,11 +180,14 @@ def pass_on_signals(app: Celery, task_id: str, earlier: str) -> Mailbox | None:
     ``replace``, and none that it has. Returns the mailbox if that job had any signals."""
     with translated():
         known = step_records.read(engine_for(app).transport, earlier)
-    left = {name: step_records.encode(each) for name, each in known.unconsumed_signals().items()}
+    left = known.unconsumed_signals()
+    consumed = {each.order for name, each in known.signals.items() if name not in left}
 
     def change(box: Mailbox) -> None:
+        box.consumed = sorted(consumed.union(box.consumed))[-MAX_CONSUMED:]
         box.discard(known.signals)
-        box.signals |= left
+        new = (name for name in left if left[name].order not in box.consumed)
+        box.signals |= {name: step_records.encode(left[name]) for name in new}
 
     return _update(app, task_id, change) if known.signals else None
 
