@@ -79,8 +79,8 @@ def revoke_ids(
     by: str = "",
     ports: OperatorPorts | None = None,
 ) -> list[bool]:
-    """`JobStore.revoke`, which also revokes awaited children and releases dedup keys. If ``app``
-    is a Celery app, it writes the jobs' results and fails their chords."""
+    """`JobStore.revoke`, which also revokes awaited children and releases dedup keys. With a
+    Celery app's ``ports``, it writes the jobs' results and fails their chords."""
     answers = store.revoke(job_ids, terminate=terminate, by=by)
     revoked = [job_id for job_id, done in zip(job_ids, answers, strict=True) if done]
     if revoked and ports is not None:
