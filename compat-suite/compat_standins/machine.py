@@ -29,7 +29,15 @@ from .ports import Ports
 
 TWO_DIGITS = range(10, 100)
 # Variables of this process that a container gets as well, as an image would set them.
-INHERITED = ("TASKMQ_WIRE", "LANG", "LC_ALL", "TZ", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")
+INHERITED = (
+    "TASKMQ_REPLACES",
+    "TASKMQ_WIRE",
+    "LANG",
+    "LC_ALL",
+    "TZ",
+    "SSL_CERT_FILE",
+    "REQUESTS_CA_BUNDLE",
+)
 SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 ANSWER_SECONDS = 120.0
 KILL_SECONDS = 30.0
