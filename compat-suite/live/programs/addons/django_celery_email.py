@@ -13,6 +13,7 @@ app = django_project.celery_app(
     CELERY_EMAIL_TASK_CONFIG={"default_retry_delay": 0, "max_retries": 1},
 )
 urlpatterns = []
+EmailMessage.mixed_subtype = "mixed"  # The add-on reads it, and Django 6 has removed it.
 
 
 class Outbox(BaseEmailBackend):
