@@ -21,6 +21,7 @@ UPGRADE_STEPS = {
     "docs/howto/django.md": {
         "$ python manage.py check": "$ python manage.py migrate -v 0\n$ python manage.py check"
     },
+    "docs/howto/encryption.md": {"taskmq.model.documents": "taskmq.transport"},
     "docs/howto/idempotency.md": {"App(Config())": 'App(Config(transport="memory://"))'},
     "docs/tutorial/first-steps.md": {"worker_for(app)": "worker_for(app, scheduler=False)"},
     "docs/howto/steps.md": {"App(Config(),": 'App(Config(transport="memory://"),'},

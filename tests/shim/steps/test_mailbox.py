@@ -21,7 +21,7 @@ def test_a_released_mailbox_keeps_its_signals_and_job_when_its_task_is_replaced(
         assert continuing_jobs(app, ["order"]) == ["order~7"]
         leave_signals(app, "order", "order~7")
         stored = msgspec.msgpack.decode(custom_states.read(app, MAILBOX, "order"))
-    assert stored == [*released, True, {}]
+    assert stored == [*released, True, {}, []]
 
 
 def test_a_replacement_gets_its_signal_after_an_outage_of_the_mailbox(redis_url, monkeypatch):
