@@ -16,6 +16,7 @@ validation:
   anchors: warn
   omitted_files: warn
 plugins:
+  - meta # Reads docs/adr/.meta.yml.
   - search
   - mkdocstrings:
       handlers:

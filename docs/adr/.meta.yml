@@ -1,0 +1,3 @@
+# Decision records explain the design, and would crowd the guides out of the search results.
+search:
+  exclude: true
