@@ -101,3 +101,10 @@ def test_the_index_and_the_navigation_list_every_page_except_the_decision_record
     navigation = re.findall(r" (\S+\.md)$", (TOP / "mkdocs.yml").read_text(), re.MULTILINE)
     assert index | {f"reference/{each}" for each in topics} == pages - {"README.md"}
     assert sorted(navigation) == sorted(pages)
+
+
+def test_the_tests_that_the_readme_names_exist() -> None:
+    named = re.findall(r"\[`(test_\w+)`\]\(([^)]+)\)", (TOP / "README.md").read_text())
+    assert named
+    for name, path in named:
+        assert f"\ndef {name}(" in (TOP / path).read_text(), f"{path} lacks {name}"
