@@ -26,6 +26,7 @@ from typing import ParamSpec, TypeVar
 
 import pytest
 from tests import services
+from tests.services.home import guard
 
 S = TypeVar("S", bound=services.Service)
 Anything = TypeVar("Anything", bound=contextlib.AbstractContextManager[object])
@@ -47,9 +48,8 @@ class Run:
         note = path / "place.json"
         with locked(path):
             if not note.exists():
-                home = services.Home(owner=self._owner, path=path)
-                home.disown()
-                server = kind(home=home)
+                guard(path, self._owner)
+                server = kind(home=services.Home(path))
                 server.start()
                 server.disown()
                 place = {"folder": str(server.folder), "ports": dict(server.place.ports)}

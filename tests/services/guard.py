@@ -1,4 +1,4 @@
-"""Outlives the owner of a home, then ends the servers in it and removes it.
+"""Outlives the owner of a folder, then ends the servers in it and removes it.
 
     python guard.py OWNER_PID FOLDER
 

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from functools import cache
 from pathlib import Path
 from types import TracebackType
 
@@ -15,39 +16,42 @@ TEMPORARY = Path("/tmp")  # noqa: S108  # the names in it cannot be guessed
 GUARD = Path(__file__).parent / "guard.py"
 
 
-class Home:
-    """A temporary folder. When its owner's process ends, its servers are killed and it is removed.
+def guard(folder: Path, owner: int) -> None:
+    """When the process `owner` ends, kill the servers in the folder and remove it."""
+    # A server that changes its user passes through.
+    folder.chmod(0o755)
+    process = subprocess.Popen(
+        [sys.executable, "-E", str(GUARD), str(owner), str(folder)],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+        cwd="/",
+    )
+    process.returncode = 0  # Python would warn of a child that still runs
 
-    `owner` is a process id, by default this process; `path` is made if it is given.
+
+@cache
+def folder_of(pid: int) -> Path:
+    """The parent of a process's homes. They share a guard, which costs more than a redis-server."""
+    folder = Path(tempfile.mkdtemp(prefix="taskmq-", dir=TEMPORARY))
+    guard(folder, pid)
+    return folder
+
+
+class Home:
+    """A temporary folder. When this process ends, its servers are killed and it is removed.
+
+    If `path` is given, it is a folder that the caller has passed to `guard`.
     """
 
-    def __init__(self, *, owner: int | None = None, path: Path | None = None) -> None:
-        if path is None:
-            # Short, because the name of a unix socket holds 107 characters at most.
-            path = Path(tempfile.mkdtemp(prefix="taskmq-", dir="/tmp"))  # unguessable
-        path.mkdir(mode=0o755, exist_ok=True)
-        # A server that changes its user passes through.
-        path.chmod(0o755)
-        self.path = path
-        command = [sys.executable, "-E", str(GUARD), str(owner or os.getpid()), str(path)]
-        self._guard = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-            cwd="/",
-        )
+    def __init__(self, path: Path | None = None) -> None:
+        self.path = path or Path(tempfile.mkdtemp(prefix="", dir=folder_of(os.getpid())))
+        self.path.chmod(0o755)
 
     def close(self) -> None:
         """Remove the folder. Its servers have been ended before."""
-        self._guard.kill()
-        self._guard.wait()
         shutil.rmtree(self.path, ignore_errors=True)
-
-    def disown(self) -> None:
-        """Leave it to the owner's end alone. Python would warn of a child that still runs."""
-        self._guard.returncode = 0
 
     def __enter__(self) -> Home:
         return self

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
+import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import quote
@@ -13,6 +15,10 @@ from .ports import HOST
 from .programs import find_program
 from .service import Place, as_user
 from .sql import USER, SqlService
+
+INITDB_FLAGS = ("--auth=trust", "--no-locale", "--encoding=UTF8", "--no-sync", "--no-instructions")
+_clusters: dict[tuple[int, Path], Path] = {}
+_clusters_lock = threading.Lock()
 
 
 class Postgres(SqlService):
@@ -48,12 +54,22 @@ class Postgres(SqlService):
         return self.folder / "data"
 
     def prepare(self) -> None:
-        prefix = as_user(USER)
-        if prefix:
+        if as_user(USER):
             shutil.chown(self.folder, USER)
-        flags = ["--auth=trust", "--no-locale", "--encoding=UTF8", "--no-sync", "--no-instructions"]
+        self.run("cp", "-Rp", self._new_cluster(), self.data)
+
+    def _new_cluster(self) -> Path:
+        """The output of initdb. Each process runs it once, because a copy takes far less time."""
         initdb = find_program("initdb")
-        self.run(*prefix, initdb, f"--username={USER}", *flags, "--pgdata", self.data)
+        key = os.getpid(), initdb
+        with _clusters_lock:
+            if key not in _clusters:
+                folder = Home().path
+                if prefix := as_user(USER):
+                    shutil.chown(folder, USER)
+                self.run(*prefix, initdb, f"--username={USER}", *INITDB_FLAGS, "--pgdata", folder)
+                _clusters[key] = folder
+        return _clusters[key]
 
     def settings(self) -> dict[str, str | int]:
         """The settings by name, those that were asked for last."""
