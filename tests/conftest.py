@@ -24,11 +24,13 @@ from typing import NoReturn
 
 import hypothesis
 import pytest
+from tests.case_limits import limit_of
 from tests.loggers import loggers_kept
 from tests.real_celery import CELERY_5_7, NoCelery, celery_folder
 from tests.services import MissingProgram, find_program
 
 from taskmq.tasks import adoption
+from taskmq.transactions import reachable
 
 pytest_plugins = [
     "tests.durations",
@@ -56,7 +58,7 @@ QUICK_FOLDERS = ("conformance", "end_to_end", "migrate")
 """`make test` runs these and the ``unit`` tests, unless they are ``slow`` or ``system``. Every
 other test gets the marker ``system``."""
 STORE_TESTS = tuple(HERE / each for each in ("conformance", "engine/transports", "property"))
-"""These test each store's own code, so CI runs them on every store."""
+"""These test each store's own code, so CI runs them on every store, within `case_limits.py`."""
 MISSING_SERVER = "missing server: "
 # Coverage is of the engine, and its own tests have to reach it: tracing would cost those of the
 # shim, of the codemod and of the tools half of their time.
@@ -125,6 +127,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("no_cover")
     if tests_each_store(item.path):
         item.add_marker("every_environment")
+    if limit := limit_of(name_of_file(item.path), item.name.partition("[")[0]):
+        item.add_marker(pytest.mark.at_most(limit))
     is_quick = folder in QUICK_FOLDERS or item.get_closest_marker("unit")
     if not (is_quick and may_have_quick_tests(item.path)) or item.get_closest_marker("slow"):
         item.add_marker("system")
@@ -169,9 +173,13 @@ def folder_of(item: pytest.Item) -> str:
     return folder_of_file(item.path)
 
 
-@cache
 def folder_of_file(path: Path) -> str:
-    return path.relative_to(HERE).parts[0] if path.is_relative_to(HERE) else ""
+    return name_of_file(path).partition("/")[0]
+
+
+@cache
+def name_of_file(path: Path) -> str:
+    return path.relative_to(HERE).as_posix() if path.is_relative_to(HERE) else ""
 
 
 @pytest.hookimpl(wrapper=True)
@@ -206,6 +214,16 @@ def _loggers_kept_by_test() -> Generator[None]:
 def _loggers_kept_by_module() -> Generator[None]:
     """Where all tests of a module share a worker."""
     with loggers_kept():
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _steps_do_not_search_pytest() -> Generator[None]:
+    """A step searches its stack for database connections. Through pytest it would reach every
+    collected test, which takes seconds for each step."""
+    closed = reachable.CLOSED_PACKAGES | {"_pytest", "pluggy", "pytest", "xdist", "execnet"}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reachable, "CLOSED_PACKAGES", closed)
         yield
 
 

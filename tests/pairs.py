@@ -16,6 +16,11 @@ The cases whose ids match these patterns become ``extended``, also those that a 
 A system test needs no marker: of the cases that are left, each scenario keeps one environment
 (`tests/environments.py`), and a file's scenarios take turns. With the marker ``every_environment``
 a test keeps them all.
+
+    @pytest.mark.at_most(2)
+
+Of the cases that are left after all this, two stay: those whose values the file has used least.
+`tests/conftest.py` sets this marker from `tests/case_limits.py`.
 """
 
 import zlib
@@ -135,6 +140,40 @@ def _keep_one_environment(items):
         _keep(cases, [chosen])
 
 
+def _values(item):
+    """Other objects have no name that is the same in every process."""
+    return [each for each in _parameters(item).items() if isinstance(each[1], str | int)]
+
+
+def _limited(items):
+    """For each test with the marker ``at_most``, the cases that CI would run."""
+    tests = defaultdict(list)
+    for item in items:
+        is_in_ci = not (item.get_closest_marker("extended") or _may_not_run(item))
+        if is_in_ci and item.get_closest_marker("at_most"):
+            tests[item.parent, item.originalname].append(item)
+    return tests.values()
+
+
+def _keep_at_most(items):
+    """A test's cases differ as much as they can, and then the file's tests take turns."""
+    files = defaultdict(Counter)
+    for cases in _limited(items):
+        (limit,) = cases[0].get_closest_marker("at_most").args
+        counters = Counter(), files[cases[0].path]
+
+        def repeats(item, counters=counters):
+            return [sum(uses[each] for each in _values(item)) for uses in counters]
+
+        cases.sort(key=lambda item: zlib.crc32(item.name.encode()))
+        for _ in range(min(limit, len(cases))):
+            cases.remove(chosen := min(cases, key=repeats))
+            for uses in counters:
+                uses.update(_values(chosen))
+        for item in cases:
+            item.add_marker("extended")
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m and -k select
 def pytest_collection_modifyitems(items):
     for item in items:
@@ -144,3 +183,4 @@ def pytest_collection_modifyitems(items):
     for cases in (*_paired(items), *_rotated(items)):
         _keep(cases, cover(list(cases), _start(cases)))
     _keep_one_environment(items)
+    _keep_at_most(items)

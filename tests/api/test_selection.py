@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import test_versions
 from tests import durations
+from tests.case_limits import LIMITS
 from tests.pairs import cover
 
 TOP = Path(__file__).parents[2]
@@ -63,6 +64,7 @@ PYTEST = ["-m", "pytest", "-q", "-p", "tests.pairs", "-p", "tests.durations", "-
 def project(launcher):
     launcher.environment.update(PYTHONPATH=TOP, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", TEST_COSTS="")
     markers = ("pairs", "rotate", "extended", "extended_cases", "system", "every_environment")
+    markers += ("at_most",)
     launcher.write("\n  ".join(["[pytest]\nmarkers =", *markers]), "pytest.ini")
     launcher.write((TOP / "tools/costs.py").read_text(), "tools/costs.py")
     return launcher
@@ -126,6 +128,21 @@ def test_each_scenario_of_a_system_test_runs_in_another_environment(project):
 def test_quick_and_exempt_tests_keep_every_environment(project, marks):
     project.write(SYSTEM.format(marks=marks), "test_live.py")
     assert len(collected(project, "-m", "not extended")) == 11
+
+
+def test_a_limit_keeps_cases_that_differ(project):
+    project.write(SYSTEM.format(marks="pytest.mark.at_most(3)"), "test_limited.py")
+    *in_ci, first, second = collected(project, "-m", "not extended")
+    stores, faults = zip(*(each.partition("[")[2].split("-") for each in in_ci), strict=True)
+    assert len(in_ci) == len(set(stores)) == len(set(faults)) == 3
+    assert all("without_environments" in each for each in (first, second))
+
+
+def test_each_limit_names_a_test_that_exists():
+    for file, limit in LIMITS.items():
+        source = (TOP / "tests" / file).read_text()
+        for name in limit if isinstance(limit, dict) else ():
+            assert f"def {name}(" in source, f"{file} has no {name}"
 
 
 def test_only_a_run_without_extended_cases_takes_smaller_samples(project):

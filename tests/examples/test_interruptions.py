@@ -14,7 +14,7 @@ from tests.examples.variants import VARIANTS
 
 pytestmark = pytest.mark.faults
 
-IN_CI = ["celery-threads-sentry", "fastapi-asyncio"]
+IN_CI = ["celery-threads-sentry"]
 
 TRANSACTIONAL = ["before", "written", "committing", "committed", "after"]
 NOT_TRANSACTIONAL = ["before", "called", "after"]

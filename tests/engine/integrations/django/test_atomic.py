@@ -43,7 +43,6 @@ def test_atomic_works_with_a_postgres_store_in_the_same_database(project, postgr
 
 
 @pytest.mark.parametrize("database", ["sqlite", "postgres", "mariadb"], indirect=True)
-@pytest.mark.every_environment
 def test_atomic_works_with_a_redis_store(project, redis_url, database):
     project.configure(TASKMQ={"TRANSPORT": redis_url}, DATABASE=database)
     project.pass_cases("cases_outbox.py", "cases_atomic.py")
