@@ -16,7 +16,8 @@ ENGINE = TOP / "taskmq_core" / "src" / "taskmq"
 NAMES = {
     "__init__": "FrontEndApp",
     "admin": """
-        bury_with_logs has_ended is_indefinite mark_of_this_process release_revoked was_run_now
+        bury_with_logs has_ended is_indefinite is_local mark_of_this_process release_revoked
+        was_run_now
     """,
     "aio": "HelperThreads call_soon",
     "commands": "check_scheduler is_supervised main own_command serving was_restarted",

@@ -5,16 +5,10 @@ from __future__ import annotations
 import time
 
 from taskmq import Transport
-from taskmq.frontend.admin import has_ended, mark_of_this_process
+from taskmq.frontend.admin import has_ended, is_local
 from taskmq.records import WorkerRecord
 
-__all__ = ["is_gone", "is_local", "reclaim_from_gone"]
-
-
-def is_local(worker: WorkerRecord) -> bool:
-    """Whether this process can see the worker's process, so that `is_gone` is exact."""
-    here, there = mark_of_this_process(), worker.process
-    return bool(here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces))
+__all__ = ["is_gone", "reclaim_from_gone"]
 
 
 def is_gone(worker: WorkerRecord) -> bool:

@@ -14,8 +14,10 @@ from taskmq.states import TERMINAL, JobState
 
 from .applied_limits import AppliedLimit
 from .findings import Finding, format_duration
-from .limit_findings import cool_downs, held_by, next_at_rate
+from .limit_findings import cool_downs, held_by, next_at_rate, waits_for_eta
 from .steps import JobSteps, StepInfo
+from .worker_findings import ahead, has_not_started, no_worker, worker_names, worker_rates
+from .worker_states import LONGEST_DEFERRAL, describe_state, details_of, is_gone, state_of
 
 __all__ = [
     "Blocked",
@@ -56,7 +58,7 @@ class Situation:
     limits: Sequence[AppliedLimit] = ()
 
     def live(self) -> list[WorkerRecord]:
-        return [worker for worker in self.workers if not worker.is_stale(self.now)]
+        return [worker for worker in self.workers if not is_gone(worker, self.now)]
 
     def serving(self, queue: str) -> list[WorkerRecord]:
         return [worker for worker in self.live() if queue in worker.queues]
@@ -110,16 +112,23 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
     findings += cooling
     if job.held is not None:
         findings.append(held_by(job, job.held, situation.limits, now))
+        findings += _dead_first(situation.dependencies.get(job.held.waits_for or ""))
     elif job.parked_reason is not None:
         findings += _parked(job, situation)
     elif job.visible_at > now and job.has_suspended and situation.steps.waiting:
         findings += _suspended(job, situation)
     elif job.visible_at > now and (not cooling or job.state is JobState.RETRYING):
         findings += _not_due(job, situation)
-    findings += _no_worker(job, situation)
-    if not findings:
-        findings += _ahead(job, situation)
-    return findings or [Finding("ready", "it is ready: the next free slot takes it")]
+    # Real Celery cannot take a job that a taskmq worker has stored.
+    workers = [each for each in situation.workers if not job.worker or details_of(each).registered]
+    return [*findings, *no_worker(job, workers, now)] or ahead(job, workers, situation.queues, now)
+
+
+def _dead_first(first: JobRecord | None) -> list[Finding]:
+    if first is None or first.state is not JobState.FAILED:
+        return []
+    text = f"job {first.id} is a dead letter, and blocks its key until it is replayed or deleted"
+    return [Finding("key_blocked", text)]
 
 
 def _paused(pause: PausedQueue, now: float) -> Finding:
@@ -169,9 +178,15 @@ def _wait(job: JobRecord, step: StepInfo, now: float) -> Finding:
 def _not_due(job: JobRecord, situation: Situation) -> list[Finding]:
     now = situation.now
     at_rate = next_at_rate(job, situation.limits, now)
-    if at_rate is None or is_indefinite(job.visible_at, now):
+    rates = [at_rate] if at_rate else []
+    may_be_deferred = job.worker is not None and job.visible_at - now <= LONGEST_DEFERRAL
+    if may_be_deferred and not waits_for_eta(job, now):
+        serving = [each for each in situation.serving(job.queue) if job.task in each.tasks]
+        rates += worker_rates(job, [each for each in serving if each.id == job.worker] or serving)
+    if not rates or is_indefinite(job.visible_at, now):
         return [_delayed(job, now)]
-    return [_delayed(job, now), at_rate] if job.state is JobState.RETRYING else [at_rate]
+    # A worker defers a job only until it looks again, so that delay is not the job's wait.
+    return [_delayed(job, now), *rates] if job.state is JobState.RETRYING else rates
 
 
 def _delayed(job: JobRecord, now: float) -> Finding:
@@ -196,7 +211,7 @@ def _parked(job: JobRecord, situation: Situation) -> list[Finding]:
     if reason == "unknown_task":
         with_task = [worker for worker in situation.live() if job.task in worker.tasks]
         if with_task:
-            text = f"{_names(with_task)} knows the task {job.task!r}"
+            text = f"{worker_names(with_task)} knows the task {job.task!r}"
             if not any(job.queue in worker.queues for worker in with_task):
                 text += f", but does not serve the queue {job.queue!r}"
             findings.append(Finding("task_known_elsewhere", text))
@@ -204,48 +219,6 @@ def _parked(job: JobRecord, situation: Situation) -> list[Finding]:
             known = sorted({task for worker in situation.live() for task in worker.tasks})
             text = f"no live worker knows the task {job.task!r}{nearest(job.task, known)}"
             findings.append(Finding("task_unknown", text))
-    return findings
-
-
-def _no_worker(job: JobRecord, situation: Situation) -> list[Finding]:
-    live = situation.live()
-    if situation.serving(job.queue):
-        return []
-    if live:
-        queues = sorted({queue for worker in live for queue in worker.queues})
-        text = f"no live worker serves the queue {job.queue!r}{nearest(job.queue, queues)}"
-        return [Finding("queue_not_served", f"{text} (served: {', '.join(queues)})")]
-    stale = len(situation.workers)
-    text = "no worker is running"
-    if stale:
-        text += f" ({stale} registered, silent for too long)"
-    return [Finding("no_worker", text)]
-
-
-def _ahead(job: JobRecord, situation: Situation) -> list[Finding]:
-    serving = situation.serving(job.queue)
-    queues = {queue for worker in serving for queue in worker.queues}
-    waiting = [
-        (stats.queue, priority, count)
-        for stats in situation.queues
-        if stats.queue in queues
-        for priority, count in stats.ready_by_priority.items()
-    ]
-    urgent = sum(count for _, priority, count in waiting if priority > job.priority)
-    equal = sum(count for _, priority, count in waiting if priority == job.priority)
-    findings = []
-    if not any(job.task in worker.tasks for worker in serving):
-        text = f"{_names(serving)} serves its queue, but does not know the task {job.task!r}"
-        findings.append(Finding("task_unknown", text))
-    if urgent:
-        text = f"{urgent:,} jobs of higher priority are ready in the queues of its workers"
-        findings.append(Finding("higher_priority", text))
-    if all(worker.running >= worker.concurrency for worker in serving):
-        slots = sum(worker.concurrency for worker in serving)
-        findings.append(Finding("workers_busy", f"all {slots} slots that serve its queue are busy"))
-    if findings and equal > 1:
-        text = f"{equal:,} jobs of its priority are ready, itself included; the oldest is first"
-        findings.append(Finding("in_line", text))
     return findings
 
 
@@ -257,7 +230,9 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
     now, until = situation.now, job.lease_until or situation.now
     holder = next((w for w in situation.workers if w.id == job.worker), None)
     started = "" if job.started_at is None else f" for {format_duration(now - job.started_at)}"
-    if until > now:
+    if until > now and holder is not None and has_not_started(job, holder, now):
+        findings += _reserved(job, holder)
+    elif until > now:
         left = format_duration(until - now)
         text = f"it is running{started}: {job.worker} holds its lease for another {left}"
         findings.append(Finding("running", text))
@@ -270,9 +245,16 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
     if holder is None:
         text = f"{job.worker} is not registered any more: it exited without releasing the job"
         findings.append(Finding("worker_gone", text))
-    elif holder.is_stale(now):
-        text = f"{job.worker} has been silent for {format_duration(now - holder.heartbeat_at)}"
-        findings.append(Finding("worker_stale", text))
+    elif (state := state_of(holder, now)) != "active":
+        findings.append(Finding(f"worker_{state}", describe_state(holder, now)))
+    return findings
+
+
+def _reserved(job: JobRecord, holder: WorkerRecord) -> list[Finding]:
+    findings = [Finding("reserved", f"{holder.id} has reserved it, and has not started it yet")]
+    findings += worker_rates(job, [holder])
+    if holder.running >= holder.concurrency:
+        findings.append(Finding("workers_busy", f"all {holder.concurrency} of its slots are busy"))
     return findings
 
 
@@ -335,11 +317,6 @@ _BY_STATE: dict[JobState, Callable[[JobRecord, Situation], list[Finding]]] = {
         "skipped", "it was skipped{when}: a job that it needed did not succeed"
     ),
 }
-
-
-def _names(workers: Sequence[WorkerRecord]) -> str:
-    names = [worker.id for worker in workers]
-    return names[0] if len(names) == 1 else f"{names[0]} (and {len(names) - 1} more)"
 
 
 def _first_line(text: str) -> str:

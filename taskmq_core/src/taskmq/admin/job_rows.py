@@ -14,14 +14,16 @@ from taskmq.errors import MessageError
 from taskmq.jobs.envelope import SHORTENED, Envelope, has_arguments, load
 from taskmq.records import JobRecord
 from taskmq.states import JobState
+from taskmq.transport import Transport
 from taskmq.transport.event_source import TEXT
 from taskmq.transport.scans import queue_status_of
 
 from .masking.job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
 from .masking.redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
 from .named_search import has_values, named_values
+from .worker_findings import reserved_ids
 
-__all__ = ["ArgumentFilter", "JobRows", "error_kind", "start_of"]
+__all__ = ["ArgumentFilter", "JobRows", "error_kind", "mark_reserved", "start_of"]
 
 MAX_MESSAGE = 300
 MAX_ARGUMENTS = 120
@@ -48,6 +50,16 @@ def start_of(job: JobRecord) -> float | None:
     """A store also notes a start when a worker only takes a job to put it aside until it is due."""
     is_put_aside = job.max_deliveries and not job.deliveries and job.state is not JobState.SUCCEEDED
     return None if is_put_aside else job.started_at
+
+
+def mark_reserved(
+    store: Transport, jobs: Sequence[JobRecord], rows: Sequence[dict[str, Any]], now: float
+) -> None:
+    """Give the status ``reserved`` to the rows of leased jobs that have not started."""
+    reserved = reserved_ids(store, jobs, now)
+    for row in rows:
+        if row["id"] in reserved:
+            row.update(status="reserved", started_at=None)
 
 
 def _short_arguments(args: Any, kwargs: Any, names: Sequence[str] = ()) -> str:

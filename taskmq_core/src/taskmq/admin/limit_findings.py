@@ -15,7 +15,7 @@ from .applied_limits import AppliedLimit
 from .findings import Finding, format_duration
 from .rate_text import cost_label, format_number, format_rates
 
-__all__ = ["cool_downs", "held_by", "next_at_rate"]
+__all__ = ["cool_downs", "held_by", "next_at_rate", "waits_for_eta"]
 
 MAX_KEY = 100
 CLOCK_ERROR = 1.0
@@ -66,8 +66,7 @@ def next_at_rate(job: JobRecord, limits: Sequence[AppliedLimit], now: float) -> 
     A record does not say who delayed a job. One that a worker has had may also have asked for it.
     """
     rates = "; ".join(_rate(job, each, now) for each in limits if each.rates)
-    envelope = try_load(job.envelope) if rates else None
-    if envelope is None or (envelope.eta or 0.0) > now:
+    if not rates or waits_for_eta(job, now):
         return None
     if job.state is JobState.RETRYING:
         return Finding("rate_limited", f"that may include a wait for its rate limit: {rates}")
@@ -76,6 +75,12 @@ def next_at_rate(job: JobRecord, limits: Sequence[AppliedLimit], now: float) -> 
         return Finding("rate_limited", f"it is next in line, and can start in {wait}: {rates}")
     text = f"it can start in {wait}, after a delay that it asked for or as the next in line"
     return Finding("rate_limited", f"{text}: {rates}")
+
+
+def waits_for_eta(job: JobRecord, now: float) -> bool:
+    """Whether the job's own ``eta`` is still to come, or cannot be read."""
+    envelope = try_load(job.envelope)
+    return envelope is None or (envelope.eta or 0.0) > now
 
 
 def _rate(job: JobRecord, limit: AppliedLimit, now: float) -> str:

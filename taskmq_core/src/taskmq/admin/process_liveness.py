@@ -11,9 +11,9 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from taskmq.records import ProcessMark
+from taskmq.records import ProcessMark, WorkerRecord
 
-__all__ = ["has_ended", "mark_of_this_process"]
+__all__ = ["has_ended", "has_exited_here", "is_local", "mark_of_this_process"]
 
 PROC = Path("/proc")
 NAMESPACES = ("pid", "time")
@@ -64,6 +64,17 @@ def has_ended(pid: int, mark: ProcessMark) -> bool:
     # The main thread can be a zombie while other threads still run.
     has_exited = stat.state in ZOMBIE_OR_DEAD and stat.threads <= 1
     return has_exited or stat.started != mark.started
+
+
+def is_local(worker: WorkerRecord) -> bool:
+    """Whether this process can see the worker's process."""
+    here, there = worker.process and mark_of_this_process(), worker.process
+    return bool(here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces))
+
+
+def has_exited_here(worker: WorkerRecord) -> bool:
+    """Whether the worker is local, and its process has exited."""
+    return worker.process is not None and is_local(worker) and has_ended(worker.pid, worker.process)
 
 
 def _namespace(name: str) -> str:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from taskmq import App
 from taskmq.admin.diagnosis import format_duration
-from taskmq.admin.job_rows import ArgumentFilter, JobRows
+from taskmq.admin.job_rows import ArgumentFilter, JobRows, mark_reserved
 from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search_pages
 from taskmq.admin.masking.redaction import load_hook
 from taskmq.admin.operator_ports import backend_record_of
@@ -47,12 +47,14 @@ def jobs(arguments: argparse.Namespace) -> int:
     else:
         page = _search(app, rows, _scan_of(app, arguments, now), arguments)
     shown = page.jobs[: arguments.limit]
+    listed = [rows.row(job) for job in shown]
+    mark_reserved(app.transport, shown, listed, now)
     printer = Printer(timezone=app.config.timezone)
     if arguments.json:
-        printer.json([rows.row(job) for job in shown])
+        printer.json(listed)
         return Exit.OK
     now = app._runtime.clock.now()  # a message without a send time is due once it is read
-    printer.table(COLUMNS, [_line(job, rows.row(job), now) for job in shown])
+    printer.table(COLUMNS, [_line(job, row, now) for job, row in zip(shown, listed, strict=True)])
     if len(page.jobs) > len(shown):
         order = "newest" if page.newest_first else "oldest"
         printer.line(f"  (the {order} {len(shown):,}; --limit shows more)")
@@ -95,7 +97,7 @@ def _search(app: App, rows: JobRows, wanted: JobScan, arguments: argparse.Namesp
 
 
 def _line(job: JobRecord, row: dict[str, Any], now: float) -> tuple[object, ...]:
-    status, at = queue_status_of(job, now), row["enqueued_at"]
+    status, at = queue_status_of(job, now) or row["status"], row["enqueued_at"]
     return (
         shorten(job.id),
         shorten(job.task, 60),

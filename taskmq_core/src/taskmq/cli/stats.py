@@ -57,6 +57,7 @@ def _print(report: Report, printer: Printer) -> None:
     printer.table(("TASK", *COLUMNS), rows)
     if not rows:
         printer.line("  Workers write the history at each heartbeat, unless history is off.")
+        printer.line("  Real Celery workers write none: `taskmq web` counts their events.")
     if report.errors:
         errors = [
             (

@@ -6,7 +6,6 @@ import argparse
 import math
 import time
 from collections import Counter
-from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -14,14 +13,14 @@ import msgspec
 from taskmq import App
 from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.fleet import Fleet
 from taskmq.admin.history.report import Window, queue_rates
-from taskmq.admin.remote_workers import replying_workers
+from taskmq.admin.remote_workers import with_replying_workers
+from taskmq.admin.worker_states import worker_row
 from taskmq.base.text import counted
 from taskmq.base.urls import without_passwords
-from taskmq.errors import TransportError
-from taskmq.records import JobFilter, PausedQueue, PausedWorkflow, QueueStats, WorkerRecord
+from taskmq.records import JobFilter, PausedQueue, PausedWorkflow, QueueStats
 from taskmq.transport import keeps_jobs
-from taskmq.transport.event_source import event_source_of
 from taskmq.transport.storage import OTHER_KEYS, StorageUsage, storage_usage_of
 from taskmq.transport.stream_stats import stream_stats_of
 
@@ -38,6 +37,8 @@ RATE_PERIOD = 120.0
 """Seconds. The rate covers the last whole minute of the history and the current one."""
 DAY = 86_400.0
 COUNTS = ("ready", "delayed", "parked", "suspended", "held", "waiting", "running", "dead")
+NOTABLE_STATES = ("stopping", "stuck", "silent", "limited", "held")
+"""The states of a queue that are explained below the table."""
 RARE_COUNTS = ("suspended", "held")
 """These get a column only if a queue has such jobs."""
 BROKER_COUNTS = ("ready", "dead")
@@ -93,54 +94,56 @@ class Snapshot:
         self.workers = store.workers()
         self.knows_workers = self.has_store
         if asks_workers or not self.has_store:
-            self._add_replying_workers(app)
+            found = with_replying_workers(store, self.workers, self.now)
+            if found is not None:
+                self.workers, self.knows_workers = found, True
+        self.fleet = Fleet(
+            self.workers, self.now, has_store=self.has_store, is_complete=self.knows_workers
+        )
         self.rates = self._read_rates(app)
         self.queues = store.stats()
         self.streams = stream_stats_of(store)
         self.paused = store.paused()
         self.paused_workflows = paused_workflows(store)
-        self.served = {queue for each in self._live_workers() for queue in each.queues}
+        self.served = self.fleet.queues()
         any_parked = any(stats.parked for stats in self.queues)
         self.parked = store.find(JobFilter(parked=True, limit=PARKED_LIMIT)) if any_parked else []
-
-    def _live_workers(self) -> list[WorkerRecord]:
-        return [each for each in self.workers if not each.is_stale(self.now)]
-
-    def _add_replying_workers(self, app: App) -> None:
-        source = event_source_of(app.transport)
-        if source is None or not source.can_broadcast:
-            return
-        registered = {each.id for each in self._live_workers()}
-        with suppress(TransportError):  # reading the queues reports an outage
-            others = {w.id: w for w in replying_workers(source, self.now) if w.id not in registered}
-            self.workers = [*(w for w in self.workers if w.id not in others), *others.values()]
-            self.knows_workers = True
 
     def _read_rates(self, app: App) -> dict[str, float] | None:
         """``None`` if the workers keep no history."""
         if not self.has_store:
             return None
         rates = queue_rates(app.transport, Window.of(RATE_PERIOD, self.now))
-        if rates or not any(each.processed for each in self._live_workers()):
+        if rates or not self.fleet.has_processed():
             return rates
         return {} if queue_rates(app.transport, Window.of(DAY, self.now)) else None
 
-    def _queue_row(self, stats: QueueStats) -> dict[str, Any]:
+    def _queue_rows(self) -> list[dict[str, Any]]:
         """``None`` marks what is unknown. ``rate`` is attempts per second."""
-        unknown = () if self.has_store else {*COUNTS, "scheduled"}.difference(BROKER_COUNTS)
-        rate = None if self.rates is None else self.rates.get(stats.queue, 0.0)
-        fields = {**msgspec.structs.asdict(stats), "scheduled": stats.scheduled}
-        return {**fields, **dict.fromkeys(unknown), "rate": rate}
+        stats = {name: QueueStats(queue=name) for name in (*self.served, *(self.rates or ()))}
+        stats |= {each.queue: each for each in self.queues}
+        paused = {each.queue: each for each in self.paused}
+        return [
+            {**self.fleet.row(stats[name], paused.get(name)), "rate": self._rate(name)}
+            for name in sorted(stats)
+        ]
+
+    def _rate(self, queue: str) -> float | None:
+        is_counted = self.fleet.keeps_history(queue)
+        return self.rates.get(queue, 0.0) if self.rates is not None and is_counted else None
 
     def document(self) -> dict[str, Any]:
         """The snapshot as a JSON document."""
+        stored = {each.queue for each in self.queues}
+        queues = [
+            row
+            for row in self._queue_rows()
+            if row["queue"] in stored or (self.has_store and row["running"] != 0)
+        ]
         return {
             "store": {"url": self.url, **msgspec.structs.asdict(self.capabilities)},
-            "workers": [
-                {**msgspec.structs.asdict(each), "stale": each.is_stale(self.now)}
-                for each in self.workers
-            ],
-            "queues": [self._queue_row(each) for each in self.queues],
+            "workers": [worker_row(each, self.now) for each in self.workers],
+            "queues": queues,
             "rates": self.rates,
             "parked": [
                 {"reason": reason, "task": task, "queue": queue, "jobs": count}
@@ -185,31 +188,31 @@ class Snapshot:
             printer.line(f"  {printer.style('yellow', 'limitation')}  {limitation}")
 
     def _show_workers(self, printer: Printer) -> None:
-        stale = sum(each.is_stale(self.now) for each in self.workers)
-        live = len(self.workers) - stale
+        workers = [worker_row(each, self.now) for each in self.workers]
+        states = Counter(each["state"] for each in workers)
+        live = states.pop("active", 0)
         printer.line()
         if not self.knows_workers:
             printer.heading("Workers  unknown: the broker does not carry remote control")
             return
-        printer.heading(f"Workers  {live} live" + (f", {stale} stale" if stale else ""))
+        others = "".join(f", {count} {state}" for state, count in sorted(states.items()))
+        printer.heading(f"Workers  {live} live{others}")
         rows = [
             (
-                each.id,
-                ",".join(each.queues),
-                each.pool,
-                f"{each.running}/{each.concurrency}",
-                each.processed,
-                f"{format_duration(self.now - each.heartbeat_at)} ago",
-                printer.style("red", "STALE") if each.is_stale(self.now) else "",
+                each["id"],
+                ",".join(each["queues"] or ()),
+                each["pool"],
+                f"{_or_dash(each['running'])}/{_or_dash(each['concurrency'])}",
+                _or_dash(each["processed"]),
+                f"{format_duration(self.now - each['heartbeat_at'])} ago",
+                printer.style("red", each["state"].upper()) if each["note"] else "",
             )
-            for each in self.workers
+            for each in workers
         ]
         printer.table(("NAME", "QUEUES", "POOL", "RUNNING", "DONE", "HEARTBEAT", ""), rows)
 
     def _show_queues(self, printer: Printer) -> None:
-        stats = {name: QueueStats(queue=name) for name in (*self.served, *(self.rates or ()))}
-        stats |= {each.queue: each for each in self.queues}
-        rows = [self._queue_row(stats[name]) | stats[name].counts() for name in sorted(stats)]
+        rows = [row | {"delayed": row["scheduled"]} for row in self._queue_rows()]
         names = [
             name
             for name in (COUNTS if self.has_store else BROKER_COUNTS)
@@ -218,15 +221,18 @@ class Snapshot:
         lines = [
             (
                 row["queue"],
-                *(row[name] for name in names),
+                *(_or_dash(row[name]) for name in names),
                 _format_rate(row["rate"]) if row["rate"] or row["queue"] in self.served else "",
-                self._oldest_age(row["ready"], row["oldest_ready_at"]),
+                self._oldest_age(row["ready"] - (row["reserved"] or 0), row["oldest_ready_at"]),
             )
             for row in rows
         ]
         printer.line()
         printer.heading("Queues")
         printer.table(("NAME", *map(str.upper, names), "RATE", "OLDEST"), lines)
+        for row in rows:
+            if row["state"] in NOTABLE_STATES:
+                printer.line(f"  {printer.style('yellow', row['queue'])}: {row['note']}")
 
     def _oldest_age(self, ready: int, ready_at: float | None) -> str:
         if ready_at is None:
@@ -316,6 +322,10 @@ def _show_storage(printer: Printer, storage: StorageUsage) -> None:
                 "  those leave other keys, such as a cache or Celery's results (result_expires)"
                 "; to see them: redis-cli --memkeys"
             )
+
+
+def _or_dash(count: int | None) -> int | str:
+    return "-" if count is None else count
 
 
 def _format_size(size: int | None) -> str:

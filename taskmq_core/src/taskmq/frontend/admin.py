@@ -2,6 +2,6 @@
 
 from taskmq.admin.dead_letters import bury_with_logs
 from taskmq.admin.diagnosis import is_indefinite
-from taskmq.admin.process_liveness import has_ended, mark_of_this_process
+from taskmq.admin.process_liveness import has_ended, is_local, mark_of_this_process
 from taskmq.admin.revoked_jobs import release_revoked
 from taskmq.admin.steps import was_run_now

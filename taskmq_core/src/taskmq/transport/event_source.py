@@ -58,6 +58,8 @@ class JobEvent(msgspec.Struct, frozen=True, kw_only=True):
     job_id: str
     at: float
     worker: str = ""
+    pid: int | None = None
+    """Of the process that sent the event."""
     task: str = ""
     queue: str = ""
     attempt: int = 1
@@ -82,6 +84,8 @@ class WorkerEvent(msgspec.Struct, frozen=True, kw_only=True):
     pool: str | None = None
     concurrency: int | None = None
     queues: tuple[str, ...] | None = None
+    tasks: dict[str, str] | None = None
+    """Its tasks by name, each with its rate limit or an empty string."""
     running: int | None = None
     processed: int | None = None
     jobs: tuple[JobEvent, ...] | None = None

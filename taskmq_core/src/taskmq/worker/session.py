@@ -48,6 +48,7 @@ from .monitoring.health import Health
 from .monitoring.heartbeat import Heartbeat, describe_worker
 from .monitoring.history import HistoryRecorder
 from .monitoring.overruns import OverrunWatch
+from .monitoring.waits import WaitReport
 from .parts import Parts
 from .periodic import PeriodicRunner
 from .store.backoff import Backoff
@@ -231,6 +232,7 @@ class Session:
             self.running,
             commands,
             self._stall,
+            WaitReport(self.keeper, self._parts.throttle, self._config.queues),
         )
         return heartbeat, LocalWorkers(
             self._transport,
@@ -269,6 +271,7 @@ class Session:
             periodic.every(CHECK_INTERVAL, self.heartbeat.report_jobs)
         if self._history is not None:
             periodic.every(config.heartbeat_interval, self._history.flush)
+            periodic.every(CHECK_INTERVAL, self._history.flush_first_failure)
         if runtime.spool is not None:
             periodic.every(SPOOL_INTERVAL, runtime.spool.look)
         if config.autoscale is not None:

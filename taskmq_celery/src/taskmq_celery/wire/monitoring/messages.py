@@ -19,6 +19,7 @@ ACCEPTED = frozenset({"application/json", "application/x-msgpack"})
 MAX_NAME = 255
 MAX_QUEUES = 100
 MAX_RUNNING = 1_000
+MAX_TASKS = 10_000
 MAX_NUMBER = 1e11
 """Larger values are not counts, and not instants that a page can format."""
 MAX_HEARTBEAT_INTERVAL = 600.0
@@ -76,6 +77,7 @@ def _job_event(name: str, worker: str, fields: Mapping[str, Any]) -> JobEvent | 
         job_id=_name(fields["uuid"]),
         at=_number(fields.get("timestamp")) or time.time(),
         worker="" if kind == "sent" else worker,
+        pid=_count(fields.get("pid")),
         task=task,
         queue=_name(fields.get("queue")),
         attempt=(_count(fields.get("retries")) or 0) + 1,
@@ -97,6 +99,8 @@ def _report(command: object, worker: str, result: object) -> WorkerEvent:
     if command == "active_queues" and isinstance(result, list):
         names = (_name(_mapping(each).get("name")) for each in result[:MAX_QUEUES])
         return WorkerEvent(worker=worker, queues=tuple(filter(None, names)))
+    if command == "registered" and isinstance(result, list):
+        return WorkerEvent(worker=worker, tasks=dict(map(_task_and_rate, result[:MAX_TASKS])))
     if command == "stats" and "pool" in fields:
         pool, totals = _mapping(fields["pool"]), _mapping(fields.get("total")).values()
         module = _name(pool.get("implementation")).partition(":")[0]
@@ -112,6 +116,13 @@ def _report(command: object, worker: str, result: object) -> WorkerEvent:
     return WorkerEvent(
         worker=worker, sends_job_events=command == "enable_events" and "ok" in fields
     )
+
+
+def _task_and_rate(entry: object) -> tuple[str, str]:
+    """An entry is ``name`` or ``name [rate_limit=2/m]``. A number is per second, and 0 is off."""
+    task, _, rate = _text(entry).partition(" [rate_limit=")
+    amount, _, unit = _name(rate).removesuffix("]").partition("/")
+    return _name(task), f"{amount}/{unit or 's'}" if amount.strip("0.") else ""
 
 
 def _started(worker: str, request: Mapping[str, Any]) -> JobEvent:

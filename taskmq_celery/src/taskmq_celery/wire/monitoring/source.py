@@ -28,7 +28,12 @@ __all__ = ["CeleryEvents"]
 
 AMQP_HEARTBEAT = 10
 REPLY_TTL = 10.0
-REPORTS: dict[str, dict[str, Any]] = {"active_queues": {}, "stats": {}, "active": {"safe": True}}
+REPORTS: dict[str, dict[str, Any]] = {
+    "active_queues": {},
+    "stats": {},
+    "active": {"safe": True},
+    "registered": {"taskinfoitems": ["rate_limit"]},
+}
 """Commands and their arguments. With ``safe``, a task's arguments are its ``argsrepr``."""
 UNREADABLE_EVENT = Unreadable(
     "Some events were skipped because they are not valid JSON or msgpack. "

@@ -23,13 +23,14 @@ from kombu.utils.encoding import ensure_bytes
 
 from taskmq.base.deadlines import anew
 from taskmq.errors import TransportError
+from taskmq.frontend.admin import is_local
 from taskmq.records import WorkerRecord
 from taskmq.transport import Delivery
 from taskmq.transports.redis.lists.inbound import InboundStore
 from taskmq.transports.redis.lists.requeue import QueuedMessage
 from taskmq_celery.codec import content_types
 from taskmq_celery.wire.messages import parse_payload
-from taskmq_celery.wire.worker_liveness import is_gone, is_local
+from taskmq_celery.wire.worker_liveness import is_gone
 
 __all__ = ["MAX_PLACEHOLDERS", "return_all", "return_at_shutdown", "return_retries"]
 

@@ -24,6 +24,7 @@ __all__ = [
     "Summary",
     "TaskSummary",
     "Window",
+    "daily_totals",
     "queue_rates",
     "report_of",
     "series_of",
@@ -119,15 +120,17 @@ def report_of(
     task: str | None = None,
     queue: str | None = None,
     sort: str = SORT_KEYS[0],
+    observed: Documents | None = None,
 ) -> Report:
-    """Tasks are ordered by name, or by the largest value of ``sort``. Raises `ConfigError` and
-    `TransportError`."""
+    """Tasks are ordered by name, or by the largest value of ``sort``. ``observed`` is the history
+    of further workers. Raises `ConfigError` and `TransportError`."""
     if sort not in SORT_KEYS:
         raise ConfigError(f"sort must be one of {', '.join(SORT_KEYS)}, got {sort!r}")
     by_task: dict[str, Figures] = defaultdict(Figures)
     queues: dict[str, set[str]] = defaultdict(set)
-    for stored in read(store, cover(window.start, window.end, window.now)).values():
+    for _, stored in _read(store, observed, cover(window.start, window.end, window.now)):
         for name, queue_name, figures in _matching(stored, task, queue):
+            _qualify_errors(figures, by_task[name])
             by_task[name].add(figures, max_errors=MAX_ERROR_TYPES)
             queues[name].add(queue_name)
     seconds, total = min(window.end, window.now) - window.start, Figures()
@@ -157,22 +160,49 @@ def queue_rates(store: Documents, window: Window) -> dict[str, float]:
     return {queue: count / seconds for queue, count in attempts.items()}
 
 
+def daily_totals(store: Documents, now: float) -> dict[int, Figures]:
+    """The totals of all tasks by the start of each day, for the days in which a worker may be
+    writing now. Raises `TransportError`."""
+    days = [DAY.period(now + offset * DAY.seconds) for offset in (-1, 0, 1)]
+    return {day.start: stored.header.total for day, stored in read(store, days).items()}
+
+
 def series_of(
-    store: Documents, window: Window, *, task: str | None = None, queue: str | None = None
+    store: Documents,
+    window: Window,
+    *,
+    task: str | None = None,
+    queue: str | None = None,
+    observed: Documents | None = None,
 ) -> list[Point]:
     """One point for each period of the window. Raises `TransportError`."""
-    periods = window.periods()
-    found, points = read(store, periods), []
-    for period in periods:
-        figures, stored = Figures(), found.get(period)
-        if stored is not None and task is None and queue is None:
-            figures = stored.header.total
-        elif stored is not None:
+    totals, points = {period: Figures() for period in window.periods()}, []
+    for period, stored in _read(store, observed, window.periods()):
+        if task is None and queue is None:
+            totals[period].add(stored.header.total)
+        else:
             for _, _, each in _matching(stored, task, queue):
-                figures.add(each)
+                totals[period].add(each)
+    for period, figures in totals.items():
         summary = _summary(figures, min(period.end, window.now) - period.start)
         points.append(Point(at=period.start, **msgspec.structs.asdict(summary)))
     return points
+
+
+def _read(
+    store: Documents, observed: Documents | None, periods: list[Period]
+) -> Iterator[tuple[Period, Stored]]:
+    yield from read(store, periods).items()
+    if observed is not None:
+        yield from read(observed, periods).items()
+
+
+def _qualify_errors(figures: Figures, known: Figures) -> None:
+    """Events name an error without its module. It joins the only known type of that name."""
+    for kind in [each for each in figures.errors if "." not in each]:
+        matches = [each for each in known.errors if each.endswith(f".{kind}")]
+        if len(matches) == 1:
+            figures.add_errors(matches[0], figures.errors.pop(kind))
 
 
 def _matching(

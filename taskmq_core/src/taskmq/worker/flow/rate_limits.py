@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from taskmq.admin.worker_states import LONGEST_DEFERRAL
 from taskmq.base.clock import Clock
 from taskmq.config import QueueConfig
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
@@ -34,7 +35,7 @@ HOLD_AHEAD = 2 * SHORTEST_PERIOD
 """A job is held if it may start within this many seconds. That is two periods, because another
 worker may reserve it in one of them.
 """
-LONGEST_PERIOD = 64.0
+LONGEST_PERIOD = LONGEST_DEFERRAL
 """Seconds after which the last deferred jobs of a long line return."""
 RETURNS_PER_SECOND = 25
 BYTES_PER_SECOND = 2 << 20
@@ -57,6 +58,7 @@ class _Entry:
 
     order: Order
     job_id: str = field(compare=False)
+    queue: str = field(compare=False)
     delivery: Delivery | None = field(default=None, compare=False)
     """``None`` while it is deferred."""
     may_hold: bool = field(default=False, compare=False)
@@ -86,7 +88,7 @@ Key = tuple[str | None, str | None]
 
 
 class Throttle:
-    """Enforces the limits. Only the loop's thread may use it, except for `set_rate`."""
+    """Enforces the limits. Only the loop's thread may use it, except where noted."""
 
     def __init__(
         self,
@@ -101,12 +103,12 @@ class Throttle:
             if task.policy.rate_limit is not None and task.policy.rate_scope == "worker"
         }
         """The limits by task. A change replaces the mapping."""
-        self._queues = {
+        self.queue_rates = {
             name: rate_of(declared.rate_limit).limit(f"queue:{name}")
             for name, declared in queues.items()
             if declared.rate_limit is not None and declared.rate_scope == "worker"
         }
-        self.is_in_use = bool(self.rates or self._queues)
+        self.is_in_use = bool(self.rates or self.queue_rates)
         """Whether this worker has ever had a limit. Until then, the loop bypasses this object."""
         self._with_quota = {name for name, each in queues.items() if each.max_running is not None}
         self._clock = clock
@@ -138,6 +140,11 @@ class Throttle:
             tasks[task] = limit
         self.is_in_use, self.rates = True, tasks
         return True
+
+    def waiting_queues(self) -> list[str]:
+        """The queues of the jobs that are next in their lines. Thread-safe."""
+        lines = list(self._lines.values())
+        return sorted({entry.queue for line in lines for entry in line.entries[:MOST_HELD]})
 
     def admit(
         self, deliveries: Sequence[Delivery], room: int, requested_at: float, *, is_drained: bool
@@ -267,13 +274,13 @@ class Throttle:
 
     def _classify(self, delivery: Delivery) -> tuple[Key, Envelope] | None:
         """The line and the envelope of a limited delivery."""
-        if not self.rates and delivery.queue not in self._queues:
+        if not self.rates and delivery.queue not in self.queue_rates:
             return None
         try:
             envelope = load(delivery.envelope)
         except (MalformedEnvelope, UnsupportedVersion):
             return None  # it will not run
-        queue = delivery.queue if delivery.queue in self._queues else None
+        queue = delivery.queue if delivery.queue in self.queue_rates else None
         task = envelope.task if envelope.task in self.rates else None
         if not queue and not task:
             return None
@@ -320,7 +327,7 @@ class Throttle:
             if order is None and self._aging is not None:
                 order = 0, queued_at - delivery.priority * self._aging, next(self._arrivals)
             order = order or (-delivery.priority, queued_at, next(self._arrivals))
-            entry = _Entry(order, delivery.job_id)
+            entry = _Entry(order, delivery.job_id, delivery.queue)
             line.by_id[delivery.job_id] = entry
             insort(line.entries, entry)
         return entry
@@ -345,7 +352,7 @@ class Throttle:
         return is_first or now < line.shared_until or not self._limits_of(key)
 
     def _limits_of(self, key: Key) -> list[Limit]:
-        found = self._queues.get(key[0] or ""), self.rates.get(key[1] or "")
+        found = self.queue_rates.get(key[0] or ""), self.rates.get(key[1] or "")
         return [limit for limit in found if limit is not None]
 
     def _opens_at(self, key: Key, now: float) -> float:

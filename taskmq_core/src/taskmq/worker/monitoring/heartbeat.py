@@ -6,7 +6,7 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -48,7 +48,8 @@ class Heartbeat:
     With ``gate``, an idle worker writes its entry less often and records the longer interval in it.
     The entry lists the jobs of ``running`` in ``meta["jobs"]``. Each heartbeat that writes it
     first applies the worker's ``commands``. While ``stall`` describes a stuck loop, heartbeats have
-    that text in ``meta["stuck"]``.
+    that text in ``meta["stuck"]``. ``waits`` returns the entries of ``meta`` that say why jobs
+    wait; see `taskmq.admin.worker_states.WorkerDetails`.
     """
 
     def __init__(
@@ -60,6 +61,7 @@ class Heartbeat:
         running: Callable[[], Sequence[RunningJob]] = tuple,
         commands: CommandReader | None = None,
         stall: Callable[[], str] = str,
+        waits: Callable[[], Mapping[str, object]] = dict,
     ) -> None:
         if commands is not None:
             meta = {**record.meta, worker_commands.META_KEY: commands.accepted}
@@ -76,7 +78,9 @@ class Heartbeat:
         self._running = running
         self._commands = commands
         self._stall = stall
+        self._waits = waits
         self._stuck = ""
+        self._written: Mapping[str, object] = {}
         self._listed: set[tuple[str, float]] = set()
         self._was_busy = False
         self._has_left = False
@@ -144,15 +148,18 @@ class Heartbeat:
                 self._gate.reopen()
 
     def report_jobs(self) -> None:
-        """Renew the entry if the running jobs have changed. An idle worker does so only when a
-        second look finds it busy, so that a lone short job costs no write. After an error, the next
+        """Renew the entry if the running jobs or the waits have changed. An idle worker does so
+        only at a second look, so that a lone short job costs no write. After an error, the next
         attempt is a heartbeat interval later."""
         if time.monotonic() < self._list_at:
             return
         self._list_at = time.monotonic() + JOBS_INTERVAL
         running = {(job.delivery.job_id, job.started_at) for job in self._oldest()}
-        was_busy, self._was_busy = self._was_busy, bool(running)
-        if running == self._listed or not (was_busy or self._listed):
+        has_new_waits = any(
+            (value or None) != self._written.get(key) for key, value in self._waits().items()
+        )
+        was_busy, self._was_busy = self._was_busy, bool(running) or has_new_waits
+        if (running == self._listed and not has_new_waits) or not (was_busy or self._listed):
             return
         try:
             with within(min(JOBS_TIMEOUT, self.record.heartbeat_interval / 5)):
@@ -172,6 +179,7 @@ class Heartbeat:
     def _write(self, record: WorkerRecord) -> None:
         self._runtime.transport.register(record)
         self._listed = {(job["id"], job["started_at"]) for job in record.meta.get("jobs", ())}
+        self._written = record.meta
 
     def _oldest(self) -> list[RunningJob]:
         return sorted(self._running(), key=lambda job: job.started_at)[:MAX_LISTED_JOBS]
@@ -196,7 +204,7 @@ class Heartbeat:
             }
             for job in self._oldest()
         ]
-        current = {"jobs": jobs, "stuck": self._stuck}
+        current = {"jobs": jobs, "stuck": self._stuck, **self._waits()}
         return msgspec.structs.replace(
             self.record,
             meta={**self.record.meta, **{key: value for key, value in current.items() if value}},
@@ -234,7 +242,8 @@ def describe_worker(
 ) -> WorkerRecord:
     """The registry entry of a worker that starts now."""
     now = runtime.clock.now()
-    meta: dict[str, bool | float] = {"job_logs": True} if config.job_logs else {}
+    meta: dict[str, bool | float | None] = {"job_logs": True} if config.job_logs else {}
+    meta["history_interval"] = config.heartbeat_interval if config.history else None
     # A test that moves the app's clock past a lease expects the reclaim at once.
     if isinstance(runtime.clock, SystemClock) and known_capabilities(runtime.transport).shared:
         meta[lease_grace.META_KEY] = lease_grace.grace_period(config.lease)

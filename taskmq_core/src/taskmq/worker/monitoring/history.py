@@ -41,6 +41,7 @@ class HistoryRecorder:
         self._timeout = min(timeout, FLUSH_TIMEOUT)
         self._writer = HistoryWriter(store)
         self._has_warned = False
+        self._was_failing = False
         self._flushing = threading.Lock()
         self._lock = threading.Lock()
         self._minute = MINUTE.period(clock.now()).start
@@ -73,6 +74,13 @@ class HistoryRecorder:
                     figures.failed += 1
                     figures.add_errors(job.reason, ErrorGroup(1, int(now), int(now)))
 
+    def flush_first_failure(self) -> None:
+        """Flush early when failures begin, so that the dashboard does not go on showing none."""
+        with self._lock:
+            is_first = not self._was_failing and _has_failures(self._figures)
+        if is_first:
+            self.flush()
+
     def flush(self) -> None:
         """Write what was collected. If the store does not take it, the next flush tries again."""
         with self._flushing:
@@ -80,6 +88,7 @@ class HistoryRecorder:
             with self._lock:
                 self._fold(now)
                 collected, self._figures = self._figures, defaultdict(Figures)
+                self._was_failing = _has_failures(collected)
             for (minute, task, queue), figures in collected.items():
                 if figures.attempts or figures.run.counts:
                     self._writer.add(minute, task, queue, figures)
@@ -100,6 +109,10 @@ class HistoryRecorder:
             self._figures[self._minute, task, queue].add(timed)
         self._times, self._samples = {}, 0
         self._minute = MINUTE.period(now).start
+
+
+def _has_failures(collected: dict[tuple[int, str, str], Figures]) -> bool:
+    return any(figures.failed for figures in collected.values())
 
 
 def _is_dead_lettered(lost: Nack) -> bool:
