@@ -6,13 +6,13 @@ import pytest
 
 from taskmq import JobState
 from taskmq.admin.history.report import Window, report_of
+from taskmq.admin.worker_states import worker_row
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
 from taskmq.transport.event_source import JobEvent, WorkerEvent
 from taskmq.transport.scans import JobScan
-from taskmq.web.monitor import Monitor, recent_jobs
+from taskmq.web.monitor import recent_jobs
 from taskmq.web.monitor.state import ClusterState
-from taskmq.web.views.observed import worker_rows
 
 
 @pytest.fixture
@@ -92,12 +92,12 @@ def test_after_an_outage_a_due_job_is_unknown_until_its_next_event(state, clock)
     assert state.get(["due"])[0].state is JobState.QUEUED
 
 
-def test_a_silent_worker_is_not_shown_as_idle(clock):
-    monitor = Monitor(None, clock, enable_events=False)
-    heartbeat = WorkerEvent(worker="w", heartbeat_interval=2.0, running=0, processed=0)
-    monitor.state.add_worker_event(heartbeat)
-    assert worker_rows(monitor, clock.now())[0]["running"] == 0
-    assert worker_rows(monitor, clock.now() + 5)[0]["running"] is None
+def test_a_silent_worker_is_not_shown_as_idle(state, clock):
+    state.add_worker_event(WorkerEvent(worker="w", heartbeat_interval=2.0, running=0, processed=0))
+    for expected in (("active", 0), ("silent", None)):
+        row = worker_row(state.worker_reports()[0], clock.now())
+        assert (row["state"], row["running"]) == expected
+        clock.advance(5)
 
 
 def test_late_events_do_not_bring_back_a_stopped_worker(state):

@@ -7,6 +7,7 @@ from typing import Any
 
 from taskmq.admin.blockers import blocked_by_letters
 from taskmq.admin.control import paused_workflows
+from taskmq.admin.job_rows import mark_reserved
 from taskmq.records import JobRecord
 from taskmq.transport import keeps_jobs
 
@@ -16,8 +17,8 @@ __all__ = ["rows_of"]
 
 
 def rows_of(context: Context, jobs: Sequence[JobRecord]) -> list[dict[str, Any]]:
-    """Adds ``blocks`` for a dead letter, ``fraction`` for a running job with a total, and the
-    status ``held`` for a job of a paused workflow."""
+    """Adds ``blocks`` for a dead letter, ``fraction`` for a running job with a total, the
+    status ``held`` for a job of a paused workflow, and ``reserved`` for a leased job that waits."""
     store, rows = context.app.transport, [context.data.row(job) for job in jobs]
     members = [row for row in rows if row["status"] == "ready" and row["workflow"]]
     paused = {each.workflow for each in paused_workflows(store)} if members else ()
@@ -25,7 +26,9 @@ def rows_of(context: Context, jobs: Sequence[JobRecord]) -> list[dict[str, Any]]
         if row["workflow"] in paused:
             row["status"] = "held"
     stored = jobs if keeps_jobs(store) else ()
-    blocked = blocked_by_letters(store, stored, context.app._runtime.clock.now())
+    now = context.app._runtime.clock.now()
+    mark_reserved(store, stored, rows, now)
+    blocked = blocked_by_letters(store, stored, now)
     fractions = context.data.fractions(stored)
     return [
         {**row, "blocks": blocked.get(row["id"]), "fraction": fractions.get(row["id"])}

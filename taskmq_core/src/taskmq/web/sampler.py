@@ -9,12 +9,17 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from taskmq.admin.fleet import Fleet
+from taskmq.admin.history.figures import Figures
+from taskmq.admin.history.report import daily_totals
+from taskmq.admin.worker_states import details_of, is_gone
 from taskmq.app import App
-from taskmq.errors import TaskmqError, TransportError
+from taskmq.errors import SchemaMismatch, TaskmqError, TransportError
 from taskmq.records import QueueStats, WorkerRecord
-from taskmq.transport import keeps_jobs
+from taskmq.transport import Transport, keeps_jobs
 
-from .monitor import Monitor
+from .monitor import Monitor, Registry
+from .recent_outcomes import RecentOutcomes
 
 __all__ = ["Point", "Sampler", "Snapshot"]
 
@@ -37,12 +42,6 @@ class Snapshot:
     workers: Sequence[WorkerRecord]
     has_depths: bool = True
     """False if the broker has never been reached."""
-    failures: int | None = None
-    """Without a job store: the failures that events have reported so far."""
-
-    @property
-    def live_workers(self) -> list[WorkerRecord]:
-        return [worker for worker in self.workers if not worker.is_stale(self.at)]
 
 
 @dataclass(frozen=True)
@@ -53,7 +52,7 @@ class Point:
     throughput: float | None
     """Deliveries finished per second, between each live worker's last two heartbeats."""
     failures: float | None
-    """New dead letters per minute; without a job store, failed jobs."""
+    """Jobs per minute that failed for good, over about the last 20 seconds."""
     depth: int
     wait: float | None
     """Seconds for which the oldest ready job has waited."""
@@ -75,11 +74,15 @@ class Sampler:
         self._snapshot: Snapshot | None = None
         self._points: deque[Point] = deque(maxlen=int(HISTORY / MIN_INTERVAL))
         self._rates: dict[str, float] = {}
-        self._reported_failures = 0
+        self._counters: dict[str, WorkerRecord] = {}
+        self._outcomes = RecentOutcomes()
         self._cost = 0.0
         self._requested_at = 0.0
         self._close_count = 0  # the app's, at the last request
         self._is_outdated = False
+        self._store = app.transport  # of the last sample: `app.transport` reopens a closed app
+        if monitor is not None and keeps_jobs(self._store):
+            monitor.state.registry = Registry(lambda: self._store.workers())
 
     def snapshot(self) -> Snapshot:
         """The latest sample. Raises `TransportError` if it has to take one from a job store and
@@ -101,6 +104,19 @@ class Sampler:
                 return self.sample() if newer is None or newer is known else newer
         return self.sample() if self._is_outdated and self._cost < MAX_INLINE_SAMPLE_TIME else known
 
+    def workers(self, stored: Sequence[WorkerRecord]) -> list[WorkerRecord]:
+        """The registered workers among ``stored``, and those that events report now."""
+        registered = [each for each in stored if details_of(each).registered]
+        return registered if self.monitor is None else self.monitor.workers(registered)
+
+    def fleet(self, snapshot: Snapshot) -> Fleet:
+        return Fleet(
+            self.workers(snapshot.workers),
+            snapshot.at,
+            has_store=keeps_jobs(self._store),
+            is_complete=self._knows_workers(),
+        )
+
     def points(self, since: float) -> list[Point]:
         return [point for point in self._points.copy() if point.at >= since]
 
@@ -118,17 +134,18 @@ class Sampler:
         """Read the store now."""
         with self._sampling:
             store, started = self._app.transport, time.monotonic()
-            self._is_outdated = False
+            self._store, self._is_outdated = store, False
+            clock = self._app._runtime.clock
             try:
                 queues, workers = store.stats(), store.workers()
+                days = _stored_totals(store, clock.now())
             except TransportError as error:
                 self.broker_error = "" if keeps_jobs(store) else str(error)
                 raise
             self.broker_error, self._cost = "", time.monotonic() - started
-            snapshot = self._with_events(Snapshot(self._app._runtime.clock.now(), queues, workers))
-            self._points.append(self._point(snapshot, self._snapshot, keeps_jobs(store)))
+            snapshot = Snapshot(clock.now(), queues, self.workers(workers))
+            self._points.append(self._point(snapshot, days, keeps_jobs(store)))
             self._snapshot = snapshot
-            self._reported_failures = snapshot.failures or self._reported_failures
             return snapshot
 
     def start(self) -> None:
@@ -170,38 +187,49 @@ class Sampler:
             except TaskmqError as error:  # the pages report an outage
                 logger.debug("Cannot sample the store: %s", error)
 
-    def _with_events(self, stored: Snapshot) -> Snapshot:
+    def _knows_workers(self) -> bool:
         if self.monitor is None:
-            return stored
-        state, registered = self.monitor.state, {worker.id for worker in stored.live_workers}
-        others = {w.id: w.record() for w in state.workers() if w.id not in registered}
-        workers = [*(w for w in stored.workers if w.id not in others), *others.values()]
-        failures = state.failures if self.monitor.coverage().knows_jobs else None
-        return Snapshot(stored.at, stored.queues, workers, failures=failures)
+            return keeps_jobs(self._store)
+        return self.monitor.coverage().knows_workers
 
-    def _point(self, new: Snapshot, old: Snapshot | None, has_store: bool) -> Point:
-        depth = sum(queue.ready for queue in new.queues)
+    def _point(self, new: Snapshot, days: dict[int, Figures], has_store: bool) -> Point:
+        fleet = self.fleet(new)
+        depth = sum(fleet.row(queue)["ready"] for queue in new.queues)
         oldest = [q.oldest_ready_at for q in new.queues if q.oldest_ready_at is not None]
         is_known = len(oldest) >= sum(bool(queue.ready) for queue in new.queues)
         wait = None
         if is_known and (oldest or has_store):
             wait = max(0.0, new.at - min(oldest, default=new.at))
-        if old is None:
-            return Point(new.at, None, None, depth, wait)
-        count = self._new_failures(new, old, has_store)
-        failures = None if count is None else 60 * count / max(new.at - old.at, MIN_INTERVAL)
-        return Point(new.at, self._throughput(new, old, has_store), failures, depth, wait)
+        self._outcomes.add(new.at, days, 0 if self.monitor is None else self.monitor.state.failures)
+        attempts, failures = self._outcomes.rates(fleet.history_interval())
+        # A worker of release 0.5.0 does not say whether it keeps a history.
+        has_history = fleet.keeps_history() and bool(days or not fleet.has_processed())
+        if not failures and not (has_history and self._hears_failures(fleet, has_store)):
+            failures = None
+        live = [worker for worker in new.workers if not is_gone(worker, new.at)]
+        throughput = self._throughput(live)
+        if not live and has_store and self._knows_workers():
+            throughput = attempts  # a worker may have come and gone between two samples
+        return Point(new.at, throughput, failures, depth, wait)
 
-    def _new_failures(self, new: Snapshot, old: Snapshot, has_store: bool) -> int | None:
-        if not has_store:
-            return None if new.failures is None else new.failures - self._reported_failures
-        dead = {queue.queue: queue.dead for queue in old.queues}
-        return sum(max(0, queue.dead - dead.get(queue.queue, 0)) for queue in new.queues)
+    def _hears_failures(self, fleet: Fleet, has_store: bool) -> bool:
+        """Whether each worker that stores no history sends task events."""
+        if self.monitor is None:
+            return has_store
+        coverage = self.monitor.coverage()
+        is_heard = coverage.knows_workers if has_store else coverage.knows_jobs
+        return is_heard and set(coverage.silent_workers).isdisjoint(fleet.outside())
 
-    def _throughput(self, new: Snapshot, old: Snapshot, has_store: bool) -> float | None:
-        earlier, rates = {worker.id: worker for worker in old.workers}, {}
-        live = new.live_workers
-        for worker in live:
+    def _throughput(self, live: Sequence[WorkerRecord]) -> float | None:
+        observed = {} if self.monitor is None else {w.id: w for w in self.monitor.state.workers()}
+        earlier, rates = self._counters, {}
+        self._counters = {
+            w.id: observed[w.id].record()
+            if w.id in observed and not details_of(w).registered
+            else w
+            for w in live
+        }
+        for worker in self._counters.values():
             last = earlier.get(worker.id)
             if last is None or not last.is_same_run(worker):
                 continue
@@ -211,5 +239,11 @@ class Sampler:
             elif worker.id in self._rates:
                 rates[worker.id] = self._rates[worker.id]
         self._rates = rates
-        is_idle = not live and has_store  # else workers may be out of sight
-        return sum(rates.values()) if rates or is_idle else None
+        return sum(rates.values()) if rates else None
+
+
+def _stored_totals(store: Transport, now: float) -> dict[int, Figures]:
+    try:
+        return daily_totals(store, now) if keeps_jobs(store) else {}
+    except SchemaMismatch:  # the Tasks page reports it, and the other pages do not need it
+        return {}

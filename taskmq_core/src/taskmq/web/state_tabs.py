@@ -51,11 +51,12 @@ def state_tabs(context: Context, fields: Fields) -> dict[str, list[Tab]]:
 
 
 def _counts(context: Context, queue: str) -> dict[str, int]:
-    totals = Counter[str]()
-    for each in context.sampler.snapshot().queues:
-        if queue in ("", each.queue):
-            totals.update(each.counts())
+    totals, snapshot = Counter[str](), context.sampler.snapshot()
+    selected = [each for each in snapshot.queues if queue in ("", each.queue)]
+    for each in selected:
+        totals.update(each.counts())
     counts = {state: totals[state.lower()] for state in ("READY", "DELAYED", *BLOCKED)}
     if context.sampler.monitor is None:  # else these lists also have jobs that only events know
-        counts |= {"RUNNING": totals["running"], "FAILED": totals["dead"]}
+        running = context.sampler.fleet(snapshot).totals(selected)["running"]
+        counts |= {"RUNNING": running or 0, "FAILED": totals["dead"]}
     return counts

@@ -6,10 +6,13 @@ import logging
 import math
 import threading
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 
+from taskmq.admin.remote_workers import merged_workers
 from taskmq.base.clock import Clock
 from taskmq.errors import TransportError
+from taskmq.records import WorkerRecord
 from taskmq.transport.event_source import EventSource, JobEvent, Subscription, WorkerEvent
 
 from .state import ClusterState
@@ -83,11 +86,18 @@ class Monitor:
         if self._thread is not None:
             self._thread.join(timeout=5)
 
+    def workers(self, registered: Sequence[WorkerRecord]) -> list[WorkerRecord]:
+        """The workers of a store, and those that only events report."""
+        now, observed = self._clock.now(), self.state.worker_reports()
+        return merged_workers(registered, observed, now, is_listening=self._has_waited(now))
+
+    def _has_waited(self, now: float) -> bool:
+        connected_at = self._connected_at
+        return connected_at is not None and now - connected_at > DISCOVERY_TIME
+
     def coverage(self) -> Coverage:
-        now, connected_at = self._clock.now(), self._connected_at
+        now, is_connected = self._clock.now(), self._connected_at is not None
         live = [worker for worker in self.state.workers() if not worker.is_stale(now)]
-        is_connected = connected_at is not None
-        has_waited = connected_at is not None and now - connected_at > DISCOVERY_TIME
         return Coverage(
             can_broadcast=self.source.can_broadcast,
             enables_events=self._enable_events,
@@ -96,7 +106,7 @@ class Monitor:
             gap=self._gap,
             advice=[text for text, at in self._advice.copy().items() if now - at < ADVICE_TTL],
             silent_workers=[worker.id for worker in live if not worker.sends_job_events],
-            knows_workers=has_waited or (is_connected and bool(live)),
+            knows_workers=self._has_waited(now) or (is_connected and bool(live)),
             knows_jobs=is_connected and any(worker.sends_job_events for worker in live),
         )
 

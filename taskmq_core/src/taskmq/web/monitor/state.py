@@ -11,9 +11,10 @@ from itertools import islice
 from msgspec.structs import replace
 
 from taskmq.admin.remote_workers import ObservedWorker
+from taskmq.admin.worker_states import ListedJob
 from taskmq.base.clock import Clock
 from taskmq.plugins import open_transport
-from taskmq.records import JobRecord
+from taskmq.records import JobRecord, WorkerRecord
 from taskmq.states import JobState
 from taskmq.transport import Documents
 from taskmq.transport.event_source import JobEvent, WorkerEvent
@@ -21,6 +22,7 @@ from taskmq.transport.scans import JobScan, ScanPage, page_of
 
 from .history import EventHistory
 from .recent_jobs import ObservedJob, RecentJobs
+from .registry import Registry
 
 __all__ = ["ClusterState"]
 
@@ -36,6 +38,8 @@ class ClusterState:
     """One thread adds the broker's events. Any thread reads, and notes what an action did."""
 
     def __init__(self, clock: Clock) -> None:
+        self.registry: Registry | None = None
+        """Beside a job store. Its workers write their own history, so they are not counted here."""
         self.history: Documents = open_transport("memory://", clock=clock)
         self.failures = 0
         """The jobs that have failed, also those that are no longer kept."""
@@ -56,8 +60,9 @@ class ClusterState:
                 worker.note_job_event(now)
                 worker.started_jobs += event.kind == "started"
             job = self._jobs.apply(event, now, (worker and worker.queues) or ())
-        self.failures += event.kind == "failed"
-        self._counts.add(event, job, now)
+        if self.registry is None or not self.registry.has(event, now):
+            self.failures += event.kind == "failed"
+            self._counts.add(event, job, now)
 
     def add_worker_event(self, event: WorkerEvent) -> bool:
         """Returns whether the worker is new."""
@@ -137,6 +142,26 @@ class ClusterState:
     def workers(self) -> list[ObservedWorker]:
         with self._lock:
             return [copy(self._workers[name]) for name in sorted(self._workers)]
+
+    def worker_reports(self) -> list[WorkerRecord]:
+        """The workers as of now, with their running jobs."""
+        now, running = self._clock.now(), dict[str | None, list[ListedJob]]()
+        for job in self.running():
+            listed = ListedJob(job.id, job.task, job.queue, job.started_at)
+            running.setdefault(job.worker, []).append(listed)
+        workers = self.workers()
+        throttled = self._throttled(workers, now)
+        return [each.report(now, running.get(each.id, ()), throttled[each.id]) for each in workers]
+
+    def _throttled(self, workers: Sequence[ObservedWorker], now: float) -> dict[str, set[str]]:
+        """By worker, the queues of the due jobs that it has received and has a rate limit for."""
+        limited = {(w.id, task) for w in workers for task, rate in (w.tasks or {}).items() if rate}
+        found: dict[str, set[str]] = {worker.id: set() for worker in workers}
+        for job in self.records() if limited else ():
+            is_due = job.state is JobState.QUEUED and job.visible_at <= now
+            if is_due and job.worker and (job.worker, job.task) in limited:
+                found[job.worker].add(job.queue)
+        return found
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._lock:

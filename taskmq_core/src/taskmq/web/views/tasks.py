@@ -43,7 +43,15 @@ def history_of(
     until = fields.instant("until", now)
     window = Window.of(_covered(context, parse_duration(length), until or now), now, until)
     queue = fields.text("queue") or None
-    report = report_of(store, window, task=name, queue=queue, sort=sort)
+    monitor = context.sampler.monitor
+    observed = None if monitor is None or context.job_monitor else monitor.state.history
+    report = report_of(store, window, task=name, queue=queue, sort=sort, observed=observed)
+    series = (
+        series_of(store, window, task=name, queue=queue, observed=observed) if with_series else []
+    )
+    outside = (
+        [] if observed is None else context.sampler.fleet(context.sampler.snapshot()).outside()
+    )
     return {
         **values,
         "start": window.start,
@@ -52,7 +60,8 @@ def history_of(
         "total": report.total,
         "tasks": report.tasks,
         "errors": report.errors[:MAX_ERROR_GROUPS],
-        "series": series_of(store, window, task=name, queue=queue) if with_series else [],
+        "series": series,
+        "outside_workers": outside,
     }
 
 
