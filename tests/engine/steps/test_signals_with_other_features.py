@@ -111,21 +111,23 @@ def test_a_revoked_job_refuses_signals(worker, waits):
 
 
 @pytest.mark.cell("signals", "replay")
-def test_a_replay_keeps_its_signals(app, worker, effects):
+def test_a_replay_keeps_its_signals_unless_it_starts_at_their_wait(app, worker, effects):
     @app.task
     def task():
         effects.add(current_task().wait_for("go"))
         return 1 / (len(effects) // 3)
 
     job = task.delay()
-    job.signal("go", "kept")
+    job.signal("go", "kept", key="form")
     worker.run_until_idle()
     with pytest.raises(JobFinished, match="FAILED"):
         job.signal("go")
     for from_step in (None, "go"):
         app.dead_letters.replay(job.id, from_step=from_step)
         worker.run_until_idle()
-    assert (job.state, effects) == ("SUCCEEDED", ["kept"] * 3)
+    job.signal("go", "new", key="form")
+    worker.run_until_idle()
+    assert (job.state, effects) == ("SUCCEEDED", ["kept", "kept", "new"])
 
 
 @pytest.mark.cell("signals", "canvases")

@@ -110,6 +110,7 @@ class EagerResult(AsyncResult):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
         """Raises `taskmq.JobFinished`."""

@@ -454,12 +454,13 @@ class AsyncResult(Relatives, Subscriptable):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
         """Send a signal to the task's ``wait_for``. See `taskmq.Result.signal`."""
         from celery._bridge.steps.sending import signal_task  # most programs send none
 
-        signal_task(self.app, self.id, name, value, key, connection)
+        signal_task(self.app, self.id, name, value, key, wait, connection)
 
     async def asignal(
         self,
@@ -467,12 +468,13 @@ class AsyncResult(Relatives, Subscriptable):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
         """`signal` for coroutines."""
         from celery._bridge.steps.sending import submit_in_thread
 
-        await submit_in_thread(self.signal, name, value, key=key, connection=connection)
+        await submit_in_thread(self.signal, name, value, key=key, wait=wait, connection=connection)
 
     def output(
         self, *, after: str | None = None, timeout: Duration | None = None

@@ -43,6 +43,8 @@ class ShownStep(msgspec.Struct, frozen=True, kw_only=True):
     child_count: int
     value: str
     note: str
+    wait_id: str | None
+    expects: str
 
 
 class ShownSteps(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,6 +53,7 @@ class ShownSteps(msgspec.Struct, frozen=True, kw_only=True):
     total: int
     steps: list[ShownStep]
     awaited_signals: list[str]
+    open_waits: list[ShownStep]
     pending_signals: dict[str, int]
     """The number of signals that no wait has taken yet, by name."""
 
@@ -71,6 +74,11 @@ def shown_steps(
             for number, step in enumerate(recorded.steps[start:end], start + 1)
         ],
         awaited_signals=_names(list(dict.fromkeys(awaited))[:MAX_LISTED], redaction),
+        open_waits=[
+            _shown(number, step, redaction, is_finished=False)
+            for number, step in enumerate(recorded.steps, 1)
+            if step.wait_id and not is_finished
+        ][:MAX_LISTED],
         pending_signals=dict(pending.most_common(MAX_LISTED)),
     )
 
@@ -91,6 +99,8 @@ def _shown(number: int, step: StepInfo, redaction: Redaction, *, is_finished: bo
         child_count=len(step.children),
         value=value,
         note=note,
+        wait_id=None if is_finished else step.wait_id,
+        expects=redaction.without_secrets(step.expects),
     )
 
 

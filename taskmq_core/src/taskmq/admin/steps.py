@@ -10,11 +10,11 @@ from taskmq.base.validation import nearest
 from taskmq.codec import ENCRYPTED, Payload
 from taskmq.errors import DecryptionError, JobFinished, StepError, UnknownJob
 from taskmq.jobs.documents import JOB_REVISION, DocumentChange, job_kind
-from taskmq.jobs.ids import new_id
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport, checkpoints_of
 from taskmq.transport.documents import step_records as records
+from taskmq.transport.documents.signal_types import text_of
 from taskmq.transport.documents.step_records import Kind, Records, Step
 
 __all__ = [
@@ -29,7 +29,7 @@ __all__ = [
 ]
 
 RUN_NOW = records.outcome_name("run-now")
-State = Literal["done", "waiting", "timed out", "in progress"]
+State = Literal["done", "waiting", "timed out", "cancelled", "in progress"]
 
 
 class StepInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,6 +45,10 @@ class StepInfo(msgspec.Struct, frozen=True, kw_only=True):
     signals: tuple[str, ...]
     """The signals that a wait accepts, or the one that it has consumed."""
     children: tuple[str, ...]
+    wait_id: str | None = None
+    """For a wait that has no answer yet: the ``wait`` of `Result.signal`."""
+    expects: str = ""
+    """The type of value that such a wait accepts, if that is known."""
 
 
 class JobSteps(msgspec.Struct, frozen=True):
@@ -71,8 +75,9 @@ def steps_of(store: Transport, job_id: str, now: float) -> JobSteps:
         hidden = Step(kind="step", name="(encrypted)", number=0, at=now, is_done=True, value=value)
         known = Records(steps={hidden.name: hidden})
     steps = sorted(known.steps.values(), key=lambda step: step.number)
-    pending = [signal.name for signal in known.unconsumed_signals().values()]
-    return JobSteps([_info(known, step, now) for step in steps], pending)
+    pending = [each.name for each in known.unconsumed_signals().values() if not each.is_refused]
+    unanswered = {step.wait_id for step in known.open_waits()}
+    return JobSteps([_info(known, step, now, unanswered) for step in steps], pending)
 
 
 def run_now(store: Transport, job_id: str) -> bool:
@@ -115,24 +120,36 @@ def run_delayed(store: Transport, job_id: str, now: float) -> str:
 
 
 def drop_steps(store: Transport, job_id: str, name: str) -> None:
-    """Delete the first step with this name, and all that were recorded after it. The job must not
-    be able to run meanwhile. Raises `StepError` if it has no such step."""
+    """Delete the first step with this name, and all that were recorded after it. Their waits get
+    new answers. The job must not be able to run meanwhile. Raises `StepError` if it has no such
+    step."""
     known = records.read(store, job_id)
     numbers = [step.number for step in known.steps.values() if name in (step.name, *step.names)]
     if not numbers:
         hint = nearest(name, {step.name for step in known.steps.values()})
         raise StepError(f"job {job_id} has recorded no step {name!r}{hint}")
     first, kind = min(numbers), job_kind(job_id)
-    dropped = known.documents_of(key for key, step in known.steps.items() if step.number >= first)
+    dropped = {key: step for key, step in known.steps.items() if step.number >= first}
+    changes: dict[str, bytes | None] = dict.fromkeys(known.documents_of(dropped))
+    for document in [step.signal for step in dropped.values() if step.signal is not None]:
+        used = msgspec.structs.replace(known.signals[document], value=None, is_refused=True)
+        changes |= known.rename_signal(document, used)
     store.write(
         [
-            DocumentChange(kind=kind, name=key, data=None, revision=new_id(), expected=JOB_REVISION)
-            for key in dropped
+            DocumentChange(
+                kind=kind,
+                name=key,
+                data=data,
+                revision=JOB_REVISION,
+                expected=JOB_REVISION if data is None else None,
+            )
+            for key, data in changes.items()
         ]
     )
 
 
-def _info(known: Records, step: Step, now: float) -> StepInfo:
+def _info(known: Records, step: Step, now: float, unanswered: set[str]) -> StepInfo:
+    is_open = step.kind == "wait" and step.wait_id in unanswered
     signal = None if step.signal is None else known.signals.get(step.signal)
     return StepInfo(
         kind=step.kind,
@@ -144,12 +161,16 @@ def _info(known: Records, step: Step, now: float) -> StepInfo:
         count=step.count,
         signals=step.names if signal is None else (signal.name,),
         children=step.children,
+        wait_id=step.wait_id if is_open else None,
+        expects=text_of(step.expects) if is_open and step.expects else "",
     )
 
 
 def _state(known: Records, step: Step, now: float) -> State:
     if step.is_done:
         return "timed out" if step.kind == "wait" and step.signal is None else "done"
+    if step.is_cancelled:
+        return "cancelled"
     if step.kind == "iterate":
         return "in progress"
     has_slept = step.kind == "sleep" and step.until is not None and step.until <= now

@@ -8,6 +8,8 @@ from taskmq.admin.step_display import ShownStep, ShownSteps
 from taskmq.admin.steps import run_delayed
 from taskmq.base.text import counted
 from taskmq.client.encrypted_stores import refuse_plaintext
+from taskmq.client.signal_checks import wait_to_answer
+from taskmq.errors import StepError
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
@@ -24,8 +26,14 @@ def signal(arguments: argparse.Namespace) -> int:
     value = parse_value("--value", arguments.value)
     app = open_store(arguments)
     refuse_plaintext(app._runtime)
-    app.result(arguments.job).signal(arguments.name, value, key=arguments.key)
-    Printer().line(f"signal {arguments.name!r} sent to {arguments.job}")
+    job, name, wait = arguments.job, arguments.name, arguments.wait
+    if wait is None and not arguments.any_wait:
+        try:
+            wait = wait_to_answer(app.transport, job, name, arguments.key)
+        except StepError as error:
+            raise CommandFailed(f"{error} (see --wait and --any-wait)") from None
+    app.result(job).signal(name, value, key=arguments.key, wait=wait)
+    Printer().line(f"signal {name!r} sent to {job}")
     return Exit.OK
 
 
@@ -68,6 +76,10 @@ def _detail(step: ShownStep, printer: Printer) -> str:
         parts.append(f"until {printer.instant(step.until)}")
     if step.state == "done" and step.signals and step.signals != [step.name]:
         parts.append(f"signal {step.signals[0]!r}")
+    if step.expects:
+        parts.append(f"expects {shorten(step.expects, 60)}")
+    if step.wait_id:
+        parts.append(f"--wait {step.wait_id}")
     if step.kind == "iterate":
         parts.append(f"{counted(step.items_done, 'item')} done")
     parts += step.children[:MAX_CHILDREN]

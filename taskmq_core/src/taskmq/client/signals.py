@@ -6,13 +6,15 @@ import base64
 import logging
 import threading
 import time
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from taskmq.errors import JobFinished, TransportError, UnknownJob
+from taskmq.errors import DecryptionError, JobFinished, TransportError, UnknownJob
 from taskmq.jobs.documents import job_kind
 from taskmq.jobs.ids import new_id
 from taskmq.records import JobRecord
+from taskmq.states import TERMINAL
 from taskmq.steps.continuations import latest_job
 from taskmq.steps.definitions import DELIVER_SIGNAL
 from taskmq.steps.identity import check_name
@@ -20,6 +22,8 @@ from taskmq.steps.internal_jobs import internal_call
 from taskmq.steps.values import encode_value, within_limit
 from taskmq.transport import checkpoints_of, known_capabilities
 from taskmq.transport.documents import step_records as records
+
+from .signal_checks import answered_error, check_signal
 
 if TYPE_CHECKING:
     from .runtime import Runtime
@@ -51,23 +55,35 @@ def send_signal(
     value: object = None,
     *,
     key: str | None = None,
+    wait: str | None = None,
     connection: object | None = None,
 ) -> None:
     """See `taskmq.Result.signal`."""
     check_name("a signal's name", name)
     if key is not None:
         check_name("a signal's key", key)
+    if wait is not None:
+        check_name("a signal's wait", wait)
     what = f"signal {name!r}"
     payload = within_limit(runtime, job_id, what, encode_value(runtime, what, value))
-    document = records.SIGNAL + (new_id() if key is None else f"key:{key}")
-    data = records.encode(records.SentSignal(name, _order.next(), payload))
+    document = records.SIGNAL + (f"key:{key}" if key else f"wait:{wait}" if wait else new_id())
+    signal = records.SentSignal(name, _order.next(), payload, wait)
+    data = records.encode(signal)
     checkpoints_of(runtime.job_store)  # refuses a store without steps
+    job = latest_job(runtime.job_store, job_id)
+    if job is not None and job.started_at is not None and job.state not in TERMINAL:
+        with suppress(DecryptionError):
+            known = records.read(runtime.job_store, job.id)
+            if key is None or document not in known.signals:
+                check_signal(known, job_id, signal)
     after_commit = runtime.front_end.signal_transaction() if connection is None else None
     is_transactional = connection is not None or after_commit is not None
     if not is_transactional and runtime.front_end.add_signal(job_id, document, data):
+        if wait is not None and key is None and job is not None:
+            _check_first_answer(runtime, job.id, document, signal)
         runtime.run_eagerly(job_id)
         return
-    job = latest_job(runtime.job_store, job_id)
+    job = job if is_transactional else latest_job(runtime.job_store, job_id)
     # An unknown job may have been submitted in the same transaction.
     if runtime.front_end.has_finished(job_id, job) or (job is None and not is_transactional):
         if key is None or not runtime.job_store.documents(job_kind(job_id), [document]):
@@ -80,6 +96,16 @@ def send_signal(
     if after_commit is not None:
         has_job = connection is not None
         after_commit(partial(_deliver, runtime, job_id, name, document, data, has_job))
+
+
+def _check_first_answer(
+    runtime: Runtime, job_id: str, document: str, signal: records.SentSignal
+) -> None:
+    """Of two answers at the same moment, the store has kept the first."""
+    with suppress(DecryptionError):
+        stored = records.read(runtime.job_store, job_id).signals.get(document, signal)
+        if stored.order != signal.order:
+            raise answered_error(job_id, signal.name)
 
 
 def _submit_delivery(

@@ -207,7 +207,11 @@ async def wait(journal: Journal, operation: Wait) -> object:
                     await ask_databases(journal)
                 answer = await blocking(operation.attempt)
     if isinstance(answer, Waiting):
-        await _suspend(journal, answer.deadline)
+        try:
+            await _suspend(journal, answer.deadline)
+        finally:
+            if journal.suspension is None:  # cancelled
+                journal.waiting.discard(operation.key)
     return answer
 
 

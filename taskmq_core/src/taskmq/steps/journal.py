@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from msgspec.structs import replace
 
 from taskmq.codec import JSON, TAGGED, Payload
+from taskmq.codec.argument_conversion import convert
 from taskmq.errors import (
     ControlSignal,
+    DecodeError,
     DecryptionError,
     JobCancelled,
     JobSuspended,
@@ -80,6 +82,8 @@ class Journal:
         self.runtime = context._runtime
         self.suspension: JobSuspended | None = None
         """Set once a wait has left the function, which may have caught it."""
+        self.waiting: set[str] = set()
+        """The keys of the waits for signals that this run is in."""
         self.keys = Keys()
         self._matcher = Matcher({})
         self.commits = Commits(context, self._save_after_commit)
@@ -169,24 +173,49 @@ class Journal:
             known.signals = {key: known.signals.get(key, s) for key, s in latest.signals.items()}
             known.outcomes, self._unconsumed = known.outcomes | latest.outcomes, None
 
-    def take_signal(self, key: str, wait: Step) -> Step | None:
-        """End a wait with the oldest signal that it accepts, if there is one."""
+    def take_signal(self, key: str, wait: Step, hint: object) -> Step | None:
+        """End a wait with the oldest signal that it accepts, if there is one.
+
+        Raises `DecodeError` once for a value that does not fit ``hint``. The wait then stays open.
+        """
         with self._lock:
             known = self.records
             if self._unconsumed is None:
                 self._inherit_signals(known)
                 self._unconsumed = known.unconsumed_signals()
             for document, signal in self._unconsumed.items():
-                if signal.name in wait.names:
+                if signal.is_for(wait) and self._fits(key, wait, document, hint):
                     del self._unconsumed[document]
                     known.steps[key] = replace(wait, is_done=True, signal=document)
                     return known.steps[key]
             return None
 
+    def _fits(self, key: str, wait: Step, document: str, hint: object) -> bool:
+        if hint is None:
+            return True
+        signal = self.records.signals[document]
+        value = self.decode(signal.value)
+        try:
+            convert(value, hint, self.runtime.codecs.adapters)
+        except DecodeError as error:
+            if signal.is_refused:
+                return False
+            refused = replace(signal, wait=wait.wait_id, is_refused=True)
+            self._changes |= self.records.rename_signal(document, refused)
+            self._unconsumed = None
+            self.record(key, wait)
+            raise DecodeError(
+                f"the value of signal {signal.name!r} does not fit its wait: {error}. After a "
+                "retry or a replay, the job waits for another signal"
+            ) from None
+        return True
+
     def _inherit_signals(self, known: Records) -> None:
         found = self.through_outage(
             lambda: inherited_signals(self.runtime.transport, self.context.envelope)
         )
+        sent = {(each.name, each.order) for each in known.signals.values()}  # also if renamed
+        found = {key: each for key, each in found.items() if (each.name, each.order) not in sent}
         if added := {key: each for key, each in found.items() if key not in known.signals}:
             self._changes |= {key: records.encode(each) for key, each in added.items()}
             known.signals = dict(
@@ -524,6 +553,8 @@ class Journal:
         try:
             with self._lock:
                 self.commits.close(raised)
+                if self.suspension is not None and self._resume_at:  # not for a restart
+                    self._cancel_other_waits()
             self.save()
             for action in self.before_suspension if self.suspension else ():
                 action()
@@ -542,6 +573,12 @@ class Journal:
             if self.is_stored and self.suspension.delay and self.context.envelope.dedup is not None:
                 self._guard_dedup_key(self.suspension)
         return cause
+
+    def _cancel_other_waits(self) -> None:
+        """Senders must not be offered a wait that has lost a race, or that a deploy has removed."""
+        for key, step in list(self.records.steps.items()):
+            if step.is_waiting and key not in self.waiting:
+                self.put(key, replace(step, is_cancelled=True))
 
     def _guard_dedup_key(self, suspension: JobSuspended) -> None:
         """A suspended job keeps its dedup key, so a built-in job has to release it if this one is

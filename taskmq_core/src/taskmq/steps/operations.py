@@ -14,6 +14,7 @@ from taskmq.base.units import DURATION_EXAMPLE, parse_duration
 from taskmq.errors import SignalTimeout, StepError
 from taskmq.jobs.ids import new_id
 from taskmq.transport import clock_offset
+from taskmq.transport.documents.signal_types import shape_of
 from taskmq.transport.documents.step_records import Step
 
 from .definitions import Duration, Invocation, Signal, Waiting
@@ -83,7 +84,8 @@ def signal_names(given: Sequence[object]) -> list[str]:
 def wait_for(
     journal: Journal, key: str, names: Sequence[str], timeout: Duration | None, hint: object
 ) -> Signal | Waiting:
-    """The oldest unconsumed signal with one of the names. Raises `SignalTimeout`."""
+    """The oldest unconsumed signal with one of the names. Raises `SignalTimeout`, and
+    `DecodeError` for a value that does not fit ``hint``."""
     name = " or ".join(names)
     step = journal.records.steps.get(key)
     is_new = step is None
@@ -91,10 +93,13 @@ def wait_for(
         until = None if timeout is None else _deadline(journal, f"wait_for {name!r}", timeout)
         step = replace(_ending(journal, journal.begin("wait", name), until), names=tuple(names))
     if not step.is_done:
-        step = _decide(journal, key, step)
+        expects = shape_of(hint, journal.runtime.codecs.adapters)
+        is_new |= expects != step.expects or step.is_cancelled
+        step = _decide(journal, key, replace(step, expects=expects, is_cancelled=False), hint)
         if is_new or step.is_done:
             journal.record(key, step)
         if not step.is_done:
+            journal.waiting.add(key)
             return Waiting(_end_of(journal, step))
     if step.signal is None:
         raise SignalTimeout(f"job {journal.context.id} got no signal {name!r} in time")
@@ -102,12 +107,12 @@ def wait_for(
     return Signal(signal.name, journal.decode(signal.value, hint))
 
 
-def _decide(journal: Journal, key: str, step: Step) -> Step:
+def _decide(journal: Journal, key: str, step: Step, hint: object) -> Step:
     """A signal that has arrived wins over the timeout."""
-    signal = journal.take_signal(key, step)
+    signal = journal.take_signal(key, step, hint)
     if signal is None and _is_over(journal, step):
         journal.refresh()
-        return journal.take_signal(key, step) or replace(step, is_done=True)
+        return journal.take_signal(key, step, hint) or replace(step, is_done=True)
     return signal or step
 
 

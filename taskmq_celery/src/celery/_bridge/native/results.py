@@ -85,9 +85,10 @@ class CeleryResult(Result[Any]):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
-        self.async_result.signal(name, value, key=key, connection=connection)
+        self.async_result.signal(name, value, key=key, wait=wait, connection=connection)
 
     def _output_reader(self, after: str | None, timeout: Duration | None) -> OutputReader:
         reader: OutputReader = self.async_result._output_reader(after, timeout, self.get)

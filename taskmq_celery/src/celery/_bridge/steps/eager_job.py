@@ -174,12 +174,13 @@ class SuspendedResult(EagerResult):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
         if self.ready():
             super().signal(name, value)
             return
-        send_signal(self._job._runtime, self.id, name, value, key=key)
+        send_signal(self._job._runtime, self.id, name, value, key=key, wait=wait)
         latest = self._proceed()
         self._result, self._state, self._traceback = latest.result, latest.state, latest.traceback
         if isinstance(latest, SuspendedResult):

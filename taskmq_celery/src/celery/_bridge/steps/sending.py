@@ -19,7 +19,13 @@ __all__ = ["finished_error", "signal_task", "submit_in_thread"]
 
 
 def signal_task(
-    app: Celery, task_id: str, name: str, value: object, key: str | None, connection: object | None
+    app: Celery,
+    task_id: str,
+    name: str,
+    value: object,
+    key: str | None,
+    wait: str | None,
+    connection: object | None,
 ) -> None:
     """Send a signal. Raises as `taskmq.Result.signal` does, with kombu's errors for an outage or a
     value that cannot be encoded."""
@@ -27,7 +33,9 @@ def signal_task(
         engine = engine_for(app)
         check_store(engine.transport, f"signal {name!r} needs")
         try:
-            send_signal(engine._runtime, task_id, name, value, key=key, connection=connection)
+            send_signal(
+                engine._runtime, task_id, name, value, key=key, wait=wait, connection=connection
+            )
         except (JobFinished, UnknownJob):
             if not has_finished(app, task_id):
                 raise

@@ -81,6 +81,17 @@ def _add_step_commands(commands: Any, add: AddCommand) -> None:
         "--value", metavar="JSON", help="""what wait_for returns, e.g. '"yes"' (default: null)"""
     )
     signal.add_argument("--key", help="idempotency key: only the first signal with it counts")
+    which = signal.add_mutually_exclusive_group()
+    which.add_argument(
+        "--wait",
+        metavar="ID",
+        help="the wait to answer, as inspect shows it; needed if the job has several for NAME",
+    )
+    which.add_argument(
+        "--any-wait",
+        action="store_true",
+        help="keep the signal for the next wait that has no answer, as a program's signals are",
+    )
     run_now = add(
         commands,
         "run-now",

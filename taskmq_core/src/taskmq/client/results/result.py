@@ -276,17 +276,20 @@ class Result(Generic[R]):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
         """Send a signal to the job's ``wait_for``. It is kept if the job is not waiting yet.
 
-        Of the job's signals with the same ``key``, only the first counts. With ``connection``, the
-        signal is part of that transaction, as in `Task.submit`. Raises `JobFinished`, `UnknownJob`,
-        `EncodeError` and `TransportError`.
+        Of the job's signals with the same ``key``, only the first counts. With ``wait``, the
+        ``wait_id`` of one of its `steps`, no other wait takes the signal, and `StepError` is raised
+        if that one has an answer. With ``connection``, the signal is part of that transaction, as
+        in `Task.submit`. Raises `JobFinished`, `UnknownJob`, `TransportError`, and `EncodeError`,
+        also for a value that does not fit the ``type`` of the wait.
         """
         from taskmq.client.signals import send_signal
 
-        send_signal(self._runtime, self.id, name, value, key=key, connection=connection)
+        send_signal(self._runtime, self.id, name, value, key=key, wait=wait, connection=connection)
 
     async def asignal(
         self,
@@ -294,10 +297,11 @@ class Result(Generic[R]):
         value: object = None,
         *,
         key: str | None = None,
+        wait: str | None = None,
         connection: object | None = None,
     ) -> None:
         """`signal` for asyncio callers, like `Task.asubmit`."""
-        await submit_in_thread(self.signal, name, value, key=key, connection=connection)
+        await submit_in_thread(self.signal, name, value, key=key, wait=wait, connection=connection)
 
     @property
     def steps(self) -> JobSteps:

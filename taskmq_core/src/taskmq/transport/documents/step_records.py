@@ -10,6 +10,7 @@ import msgspec
 from taskmq.codec import CIPHERTEXT, Payload
 from taskmq.errors import DecryptionError
 from taskmq.jobs.documents import job_kind
+from taskmq.jobs.ids import new_id
 from taskmq.records import Loss
 from taskmq.transport import Documents
 
@@ -21,6 +22,7 @@ __all__ = [
     "Kind",
     "Records",
     "SentSignal",
+    "Shape",
     "Step",
     "encode",
     "outcome_name",
@@ -39,6 +41,16 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     inputs: bytes = b""
     keys: Payload | None = None
     types: Any = None
+
+
+class Shape(msgspec.Struct, frozen=True, array_like=True):
+    """The type that a wait accepts; see `taskmq.transport.documents.signal_types`."""
+
+    kind: str
+    parts: tuple[Shape, ...] = ()
+    values: tuple[Any, ...] = ()
+    """The values of a literal, or the names of an object's fields."""
+    required: tuple[str, ...] = ()
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -60,6 +72,9 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The store's time minus that of the host which has set ``until``; ``None`` if unknown."""
     names: tuple[str, ...] = ()
     """The signals that a wait accepts."""
+    expects: Shape | None = None
+    is_cancelled: bool = False
+    """Whether the job was last suspended without this wait, as after it has lost a race."""
     signal: str | None = None
     """The document of the signal that a wait has consumed; ``None`` after a timeout."""
     children: tuple[str, ...] = ()
@@ -87,14 +102,31 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     changed_states: dict[str, Payload] | None = None
     """The states that a step or an inner loop has changed, by the key of their iteration."""
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it is a wait for a signal that the job is still in."""
+        return self.kind == "wait" and not (self.is_done or self.is_cancelled)
 
-class SentSignal(msgspec.Struct, frozen=True):
+    @property
+    def wait_id(self) -> str:
+        """Tells a wait from the job's other waits, also from deleted ones."""
+        return f"{self.number}-{round(self.at * 1000)}"
+
+
+class SentSignal(msgspec.Struct, frozen=True, omit_defaults=True):
     """A signal. ``order`` is the sender's time in nanoseconds. ``value`` is ``None`` once it was
     consumed and its wait is no longer recorded."""
 
     name: str
     order: int
     value: Payload | None
+    wait: str | None = None
+    """The `Step.wait_id` of the only wait that may take it."""
+    is_refused: bool = False
+    """Whether that wait has failed on its value. It is kept, since a deploy may mend the type."""
+
+    def is_for(self, wait: Step) -> bool:
+        return self.name in wait.names and self.wait in (None, wait.wait_id)
 
 
 class ChildOutcome(msgspec.Struct, frozen=True):
@@ -120,6 +152,26 @@ class Records(msgspec.Struct):
         """The signals that no wait has taken, oldest first."""
         taken = {step.signal for step in self.steps.values()}
         return {key: each for key, each in self.signals.items() if each.value and key not in taken}
+
+    def open_waits(self) -> list[Step]:
+        """The waits that have neither ended nor a signal to take, oldest first."""
+        signals = [each for each in self.unconsumed_signals().values() if not each.is_refused]
+        waits = (step for step in self.steps.values() if step.is_waiting)
+        found = []
+        for wait in sorted(waits, key=lambda step: step.number):
+            if answer := next((each for each in signals if each.is_for(wait)), None):
+                signals.remove(answer)
+            else:
+                found.append(wait)
+        return found
+
+    def rename_signal(self, document: str, signal: SentSignal) -> dict[str, bytes | None]:
+        """Replace a signal, and return the changes to store. Its document's name becomes free, so
+        that its sender can correct it under the same key."""
+        renamed = SIGNAL + new_id()
+        del self.signals[document]
+        self.signals[renamed] = signal
+        return {renamed: encode(signal), document: None}
 
     def awaited_children(self) -> list[str]:
         """The children of the runs that have no outcome yet."""
