@@ -31,7 +31,7 @@ from taskmq.jobs.envelope import (
 )
 from taskmq.jobs.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
 from taskmq.records import JobFilter, JobRecord
-from taskmq.states import JobState
+from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport
 from taskmq.transport.job_states import states_of
 from taskmq.transport.revival import revive
@@ -86,10 +86,10 @@ class DeadLetterBox:
     """
 
     def __init__(
-        self, runtime: JobAccess, with_current_limits: Callable[[Envelope, Envelope], Envelope]
+        self, runtime: JobAccess, checked_edit: Callable[[JobRecord, Envelope, Envelope], Envelope]
     ) -> None:
         self._runtime = runtime
-        self._with_current_limits = with_current_limits
+        self._checked_edit = checked_edit
 
     def list(
         self, *, queue: str | None = None, task: str | None = None, limit: int | None = None
@@ -134,15 +134,19 @@ class DeadLetterBox:
         """Queue a dead letter again with the same id, as attempt 1. It keeps its history and steps.
 
         ``args``, ``kwargs`` and ``queue`` replace the job's own. ``from_step`` names a step to run
-        again, with those recorded after it. An ``expires`` that has passed is removed.
-        With a workflow's last dead letter, the jobs that it has cancelled come back too.
+        again, with those recorded after it; the waits among them need new signals. An ``expires``
+        that has passed is removed. With a workflow's last dead letter, the jobs that it has
+        cancelled come back too. A parked job can be edited in the same way, which uses an attempt.
 
         Raises `UnknownJob`, `EncodeError`, `MessageTooLarge`, `StepError` for an unknown step, and
         `DecodeError` if it needs the job's arguments and they are unreadable or were not kept.
-        Raises `ConfigError` if later jobs of its workflow were deleted. The dead letter is
-        unchanged after an error.
+        Raises `ConfigError` if the arguments do not fit the task, the queue looks mistyped, or
+        later jobs of its workflow were deleted. The job is unchanged after an error.
         """
-        edit, letter = _Edit(args, kwargs, queue), self.get(job_id)
+        edit, letter = _Edit(args, kwargs, queue), self._editable(job_id)
+        if letter.dead_reason is None:
+            self._edit_parked(letter, edit, from_step)
+            return
         if (args is None or kwargs is None) and _lacks_arguments(letter):
             raise DecodeError(
                 f"the arguments of dead letter {job_id} were too large to keep: give both args "
@@ -204,6 +208,22 @@ class DeadLetterBox:
                 break
         return transport.bury(expired) if expired else 0
 
+    def _editable(self, job_id: str) -> JobRecord:
+        """A dead letter or a parked job. Raises `UnknownJob`."""
+        (job,) = self._runtime.job_store.get([job_id])
+        is_parked = job is not None and job.parked_reason is not None and job.state not in TERMINAL
+        return job if job is not None and is_parked else self.get(job_id)
+
+    def _edit_parked(self, job: JobRecord, edit: _Edit, from_step: str | None) -> None:
+        from .parked_jobs import replace_parked
+
+        if edit == NO_EDIT or from_step is not None:
+            raise ConfigError(
+                f"job {job.id} is parked, not dead: change its arguments or its queue"
+            )
+        edited = self._edited(job, edit, self._runtime.clock.now())
+        replace_parked(self._runtime.job_store, self._runtime.clock, job, edited)
+
     def _retry(self, revival: Revival) -> int:
         """Carry out a workflow's retry. Returns the number of failed and expired jobs."""
         ids = [letter.id for letter in revival.letters]
@@ -258,13 +278,14 @@ class DeadLetterBox:
         }
 
     def _edited(self, letter: JobRecord, edit: _Edit, now: float) -> Sealed:
-        envelope = load(letter.envelope)
+        before = envelope = load(letter.envelope)
         changes: dict[str, Any] = {} if edit.queue is None else {"queue": edit.queue}
         if _has_expired(letter, now):
             changes["expires_at"] = None
         if edit.args is not None or edit.kwargs is not None:
             stored = envelope
             envelope, args, kwargs = _arguments(self._runtime, envelope, edit)
+            before = envelope
             codec, (a, k) = self._encoded(envelope, args, kwargs)
             is_json = self._runtime.codecs.is_json(codec)
             changes |= {
@@ -278,7 +299,7 @@ class DeadLetterBox:
                 changes["headers"] = headers_after_edit(stored, a, k)
         edited = msgspec.structs.replace(envelope, **changes)
         if edit != NO_EDIT:
-            edited = self._with_current_limits(envelope, edited)
+            edited = self._checked_edit(letter, before, edited)
         return self._runtime.seal_envelope(edited)
 
     def _encoded(

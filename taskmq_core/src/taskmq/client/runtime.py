@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from taskmq.admin.dead_letters import DeadLetterBox
@@ -17,6 +16,7 @@ from taskmq.errors import ConfigError
 from taskmq.events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from taskmq.jobs.envelope import Envelope, Sealed, decode_arguments
 from taskmq.plugins import PREFIX
+from taskmq.records import JobRecord
 from taskmq.tasks.middleware import Middleware, MiddlewareChain
 from taskmq.tasks.retry_policies import resolve_retry
 from taskmq.tasks.routing import Router, Routing
@@ -25,7 +25,6 @@ from taskmq.transport import Delivery, Transport
 from .capability_checks import check_tasks_and_queues
 from .envelope_builder import EnvelopeBuilder
 from .extension_points import EAGER_MODE, NAMED_SINKS, SENTRY_HOOKS
-from .job_limits import with_current_limits
 from .limit_declarations import NO_LIMITS, declared_limits
 from .optional_stores import make_cipher, make_offload, make_spool
 from .output_writer import OutputWriter
@@ -102,7 +101,7 @@ class Runtime(StoreAccess):
         """Schedules that are kept elsewhere, such as in Django's database."""
         self.hooks: list[WorkerHook] = []
         """Hooks for every worker of this app. They are called before the worker's own hook."""
-        self.dead_letters = DeadLetterBox(self, partial(with_current_limits, self))
+        self.dead_letters = DeadLetterBox(self, self._checked_edit)
         self.result_watcher = ResultWatcher(lambda: self.job_store)
         """Waits for results on behalf of coroutines."""
         self.output_writer = OutputWriter(lambda: self.transport)
@@ -174,6 +173,11 @@ class Runtime(StoreAccess):
         time, so this is called before each submit and each run."""
         if "sentry_sdk" in sys.modules and self.front_end.awaits_sentry:
             self.front_end.awaits_sentry = not all(attach(self.app) for attach in SENTRY_HOOKS)
+
+    def _checked_edit(self, job: JobRecord, before: Envelope, after: Envelope) -> Envelope:
+        from .job_edits import checked_edit  # only operators edit jobs
+
+        return checked_edit(self, job, before, after)
 
     def external_schedules(self) -> list[ExternalSchedules]:
         """Those of the front end, and the schedule sources that can be listed."""

@@ -12,7 +12,7 @@ from taskmq.records import LostJob
 from .deliveries import Delivery
 from .envelope import Envelope
 
-__all__ = ["inject", "require_decrypted"]
+__all__ = ["inject", "require_decrypted", "with_inputs"]
 
 
 def require_decrypted(delivery: Delivery) -> None:
@@ -54,6 +54,13 @@ def inject(
         more = {*losses, *(delivery.inputs or () if envelope.run_if != "failed" else ())} - known
         first = next(iter(gathered.values()))
         first += [_value(delivery, job_id, decode) for job_id in sorted(more)]
+    return with_inputs(args, kwargs, values)
+
+
+def with_inputs(
+    args: Sequence[Any], kwargs: dict[str, Any], values: dict[int | str, Any]
+) -> tuple[list[Any], dict[str, Any]]:
+    """The arguments, with ``values`` inserted by position or by name."""
     positional = list(args)
     for position in sorted(place for place in values if isinstance(place, int)):
         positional.insert(position, values[position])

@@ -21,6 +21,7 @@ __all__ = [
 
 Kind = inspect.Parameter
 POSITIONAL = (Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD)
+KINDS = (*POSITIONAL, Kind.VAR_POSITIONAL, Kind.KEYWORD_ONLY, Kind.VAR_KEYWORD)
 UNNAMED = "possible secret"
 """Stands for the unknown name of a positional argument. Its last word makes it a secret name."""
 
@@ -64,6 +65,19 @@ class Parameters:
     names: tuple[str, ...] = ()
     secret_names: tuple[str, ...] = ()
     """``Config.secret_names`` of the worker that has declared the task."""
+    binding: tuple[tuple[str, int, bool], ...] | None = None
+    """Each parameter's name, its kind and whether it has a default; ``None`` if unknown."""
+
+    def signature(self) -> inspect.Signature | None:
+        """One that binds arguments as the task does."""
+        if self.binding is None:
+            return None
+        return inspect.Signature(
+            [
+                Kind(name, KINDS[kind], default=None if has_default else Kind.empty)
+                for name, kind, has_default in self.binding
+            ]
+        )
 
     def name_at(self, position: int) -> str:
         return self.positional[position] if position < len(self.positional) else self.rest
@@ -77,10 +91,12 @@ class Parameters:
 def parameters_of(runtime: TaskOwner, task: str) -> Parameters:
     signature = signature_of_task(runtime, task)
     found = [] if signature is None else list(signature.parameters.values())
+    binding = ((x.name, KINDS.index(x.kind), x.default is not Kind.empty) for x in found)
     return Parameters(
         tuple(each.name for each in found if each.kind in POSITIONAL),
         next((each.name for each in found if each.kind is Kind.VAR_POSITIONAL), ""),
         tuple(each.name for each in found),
+        binding=None if signature is None else tuple(binding),
     )
 
 
