@@ -13,6 +13,7 @@ from taskmq.base.validation import nearest
 from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.schedule import Schedule
 
+from .publish import new_entry
 from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import extra_job_of, with_submitters_scope
 from .tick import JOURNAL_RUNS, current_schedule, enqueue, processed_until
@@ -63,6 +64,23 @@ class Schedules:
         return [
             _info(record, journals.get(record.name, (None, ""))[0], now)
             for record in self._schedules.records(names)
+        ]
+
+    def unstored(self) -> list[ScheduleInfo]:
+        """The app's schedules that no worker or scheduler has stored yet. They can be run and
+        paused, but nothing enqueues their runs."""
+        self._app.load()
+        if not (defined := {schedule.name: schedule for schedule in self._app.schedules}):
+            return []
+        names = sorted(defined.keys() - {x.name for x in self._schedules.records(list(defined))})
+        journals = self._schedules.journals(names) if names else {}
+        return [
+            ScheduleInfo(
+                name=name,
+                entry=new_entry(self._app, defined[name]),
+                journal=journals.get(name, (None, ""))[0],
+            )
+            for name in names
         ]
 
     def get(self, name: str) -> ScheduleInfo:
@@ -166,6 +184,7 @@ class Schedules:
         that run is known already.
         """
         journal, _ = self._schedules.journals([name]).get(name, (None, None))
+        self._record(name)  # an inherited run must not store a schedule
         has_run = journal is not None and not journal.is_unused
         now = self._app._runtime.clock.now()
 
@@ -181,7 +200,7 @@ class Schedules:
     def run(self, name: str) -> str:
         """Enqueue an extra run now, even if paused, and return its job id. The run counts for the
         overlap policy."""
-        entry = self._readable(self._record(name))
+        entry, _ = self._entry(name)
         if entry.template is None:
             raise ConfigError(f"schedule {name!r} is disabled: {entry.disabled}")
         now = self._app._runtime.clock.now()
@@ -194,8 +213,7 @@ class Schedules:
     def _save_progress(self, name: str, entry: Entry, run: Run) -> None:
         for _ in range(MAX_ATTEMPTS):
             journal, revision = self._schedules.journals([name]).get(name, (None, None))
-            if journal is None:
-                return  # nobody leads yet; a single instant may still be due
+            journal = journal or Journal(seen=processed_until(entry, None, run.due))
             runs = (*journal.runs, run)[-JOURNAL_RUNS:]
             journal = msgspec.structs.replace(journal, runs=runs)
             if self._schedules.note([(name, journal, revision)])[0]:
@@ -203,13 +221,23 @@ class Schedules:
 
     def _change(self, name: str, change: Callable[[Entry], Entry | None]) -> bool:
         for _ in range(MAX_ATTEMPTS):
-            record = self._record(name)
-            entry = change(self._readable(record))
+            old, revision = self._entry(name)
+            entry = change(old)
             if entry is None:
                 return False
-            if self._schedules.write(name, entry, record.revision):
+            if self._schedules.write(name, entry, revision):
                 return True
         raise _contended(name)
+
+    def _entry(self, name: str) -> tuple[Entry, str | None]:
+        """The entry and its revision, which one that is only in the code lacks."""
+        for record in self._schedules.records([name]):
+            return self._readable(record), record.revision
+        self._app.load()
+        for schedule in self._app.schedules:
+            if schedule.name == name:
+                return new_entry(self._app, schedule), None
+        raise self._unknown(name)
 
     def _record(self, name: str) -> ScheduleRecord:
         records = self._schedules.records([name])

@@ -14,7 +14,7 @@ from taskmq.schedule import Schedule
 from .storage import Entry, ScheduleRecord, ScheduleStore
 from .template import Template, template_of
 
-__all__ = ["publish", "restore"]
+__all__ = ["new_entry", "publish", "restore"]
 
 logger = logging.getLogger("taskmq.scheduler")
 
@@ -75,19 +75,24 @@ def restore(
             _write(app, store, program, schedule, None)
 
 
+def new_entry(app: App, schedule: Schedule) -> Entry:
+    """A schedule of the code as it would be stored now, without its program's name."""
+    now, schedule = app._runtime.clock.now(), schedule.with_default_tz(app.config.timezone)
+    template, disabled = _template(app, schedule)
+    return Entry(schedule=schedule, template=template, at=now, since=now, disabled=disabled)
+
+
 def _write(
     app: App, store: ScheduleStore, program: str, schedule: Schedule, record: ScheduleRecord | None
 ) -> None:
-    now, schedule = app._runtime.clock.now(), schedule.with_default_tz(app.config.timezone)
-    template, disabled = _template(app, schedule)
+    entry = new_entry(app, schedule)
+    now, schedule, template, disabled = entry.at, entry.schedule, entry.template, entry.disabled
     if disabled:
         logger.error("schedule %r is disabled: %s", schedule.name, disabled)
     old = record.entry if record is not None else None
-    if old is None or record is None:
-        entry = Entry(schedule=schedule, at=now, since=now)
-    elif _same(old, schedule, template, program):
-        return
-    else:
+    if old is not None:
+        if _same(old, schedule, template, program):
+            return
         if old.program != program:
             logger.warning(
                 "schedule %r was defined by %s and is now defined by %s",
