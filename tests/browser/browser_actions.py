@@ -53,7 +53,7 @@ def test_submit_run_again_act_on_all_matches_and_empty_a_queue(shop, visit):
     assert {job.state for job in spam} == {JobState.REVOKED}
 
     page.goto("queues")
-    press(page, "Empty", "Deleted 2 jobs from queue email", row="email")
+    press(page, "Empty", "Revoked 2 jobs", row="email")
     assert shop.app.queue_length("email") == 0
 
 

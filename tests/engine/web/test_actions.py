@@ -152,7 +152,7 @@ def test_emptying_a_queue_leaves_the_jobs_that_wait_in_a_step(url, make_app, das
     paid = order.delay()
     Worker(app).run_until_idle()
     junk, answer = order.delay(), act(dashboard(app), "queues/purge", queue="default")
-    assert (answer["count"], "Left 1 suspended job" in answer["message"]) == (1, True)
+    assert (answer["count"], "1 suspended job will stay" in answer["message"]) == (1, True)
     paid.signal("approval", "yes")
     Worker(app).run_until_idle()
     assert (paid.state, junk.state) == (JobState.SUCCEEDED, JobState.REVOKED)

@@ -103,3 +103,24 @@ def test_the_demos_charts_are_full_at_once(make_app, stack):
     client = stack.enter_context(TestClient(site, "http://localhost", client=("127.0.0.1", 1)))
     lines = re.findall(r'<polyline points="([^"]*)"', client.get("/").text)
     assert [len(line.split()) >= 60 for line in lines] == [True] * 4
+
+
+def test_a_typed_time_is_understood_as_it_is_shown_or_refused(tmp_path, make_app, dashboard):
+    app = make_app(f"sqlite:///{tmp_path}/jobs.db", timezone="Europe/Berlin")
+    job, client = app.task(name="remind")(lambda: None).options(eta="1h").delay(), dashboard(app)
+    due_at = job.record.visible_at
+    client.get("/")
+
+    def move(eta):
+        form = {"id": job.id, "eta": eta, "csrf": client.cookies["taskmq_csrf"]}
+        return client.post(
+            "/actions/jobs/reschedule", data=form, headers={"accept": "application/json"}
+        )
+
+    refused = {"2020-01-08 09:00": "ago", "20400108": "like a date", "2040-01-08 09:00 EST": "zone"}
+    for eta, reason in refused.items():
+        assert reason in move(eta).json()["error"]
+    assert job.record.visible_at == due_at
+    for eta, hour in (("02:30:00 CEST", 0), ("02:30:00 CET", 1), ("02:30:00 UTC", 2)):
+        assert move(f"2040-10-28 {eta}").json()["count"] == 1  # the night on which clocks go back
+        assert job.record.visible_at == 2234995200 + 3600 * hour + 1800

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from taskmq.errors import ConfigError, MessageError, UnknownJob
 from taskmq.jobs.envelope import load
+from taskmq.jobs.options import When, instant
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport
@@ -19,7 +20,7 @@ from taskmq.transport.scans import JobScan, scan_of
 
 from .applied_limits import MaskLimit, applied_limits
 from .control import paused_workflows
-from .diagnosis import Situation
+from .diagnosis import Situation, format_duration
 from .steps import JobSteps, steps_of
 
 __all__ = [
@@ -33,6 +34,7 @@ __all__ = [
     "search",
     "search_pages",
     "situation_of",
+    "typed_due_time",
     "why_not_moved",
 ]
 
@@ -42,6 +44,8 @@ MAX_TESTED = 2000
 """Jobs that one page of a search passes to its ``accept`` function."""
 MAX_REVERSED = 5000
 """A store that cannot scan is listed newest first if at most this many jobs match."""
+MAX_LATE = 120.0
+"""Seconds by which a typed time may have passed: it may name the current minute."""
 MAX_CHILDREN = 100
 """Awaited children whose state is read to explain their parent."""
 
@@ -117,6 +121,18 @@ def search_pages(
         yield page
         page = following or search(store, wanted, page.cursor, accept)
     yield page
+
+
+def typed_due_time(name: str, eta: When, now: float) -> float:
+    """The instant for an operator's ``eta``. Raises `ConfigError` if it has passed, which is more
+    likely a wrong year or time zone than a wish to run the job at once."""
+    due_at = instant(name, eta, now)
+    if due_at < now - MAX_LATE:
+        raise ConfigError(
+            f"nothing was changed: {name} was {format_duration(now - due_at)} ago. Give a later "
+            "time, or 0 for now"
+        )
+    return max(now, due_at)
 
 
 def why_not_moved(job_id: str, job: JobRecord | None, due_at: float) -> str:

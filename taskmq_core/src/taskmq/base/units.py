@@ -28,10 +28,12 @@ __all__ = [
     "parse_when",
     "refuse_unix_time",
     "to_seconds",
+    "with_offset",
     "zone_of",
 ]
 
 SIZE_EXAMPLE = "a size such as 65536, 300M or 1.5GiB"
+COMPACT_DATE = r"(20\d\d)(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])"
 MIN_UNIX_TIME = 1_000_000_000
 """September 2001 as an instant, and 31 years as a duration."""
 
@@ -124,7 +126,12 @@ def zone_of(name: str) -> datetime.tzinfo:
 
 
 def refuse_unix_time(name: str, value: str | float, duration: str = "a delay") -> None:
-    """Raise `ConfigError` for a bare number that is too large to be meant as a duration."""
+    """Raise `ConfigError` for a bare number that is more likely a time than a duration."""
+    if isinstance(value, str) and (date := re.fullmatch(COMPACT_DATE, value.strip())):
+        raise ConfigError(
+            f"{name} looks like a date, but a number means {duration} in seconds. Write "
+            f"{'-'.join(date.groups())}T00:00:00Z, or {date[0]}s"
+        )
     try:
         seconds = float(value) if isinstance(value, str) else value
     except ValueError:
@@ -156,6 +163,28 @@ def parse_seconds_or_time(text: str) -> float | datetime.datetime:
         return datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
 
 
+def with_offset(name: str, text: str, zone: datetime.tzinfo) -> str:
+    """A time as pages and commands show it, such as ``2030-01-31 09:00:00 CET``, in ISO 8601. Other
+    text is unchanged. Raises `ConfigError` for an abbreviation that ``zone`` does not have then."""
+    local, _, abbreviation = text.strip().rpartition(" ")
+    if not re.fullmatch(r"[A-Za-z]{3,5}|[+-]\d{2,4}", abbreviation):
+        return text
+    try:
+        moment = datetime.datetime.fromisoformat(local)
+    except ValueError:
+        return text
+    for each, fold in ((zone, 0), (zone, 1), (datetime.timezone.utc, 0)):
+        aware = moment.replace(tzinfo=each, fold=fold)
+        if moment.tzinfo is None and aware.tzname() == abbreviation.upper():
+            return aware.isoformat()
+    if not abbreviation.isalpha():
+        return local + abbreviation
+    raise ConfigError(
+        f"{name} ends with {abbreviation}, which is not the time zone {zone} on that day. Give an "
+        "offset such as +01:00"
+    )
+
+
 def parse_when(
     name: str, text: str, zone: datetime.tzinfo, duration: str = "a delay"
 ) -> float | datetime.datetime:
@@ -163,7 +192,7 @@ def parse_when(
     which calls the seconds ``duration``."""
     refuse_unix_time(name, text, duration)
     try:
-        when = parse_seconds_or_time(text)
+        when = parse_seconds_or_time(with_offset(name, text, zone))
     except ValueError:
         raise ConfigError(
             f"{name} must be a time such as 2030-01-31T09:00 or {duration} such as 15m, "

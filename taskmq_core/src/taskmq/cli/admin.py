@@ -5,9 +5,11 @@ from __future__ import annotations
 import argparse
 import math
 import sys
+from collections.abc import Sequence
 
 from taskmq import App, UnknownJob
 from taskmq.admin.blockers import blocked_by_letters
+from taskmq.admin.bulk import effect_of_purge
 from taskmq.admin.diagnosis import Finding, blocking, diagnose
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
@@ -102,9 +104,13 @@ def purge(arguments: argparse.Namespace) -> int:
         raise CommandFailed("pass --queue to delete waiting jobs, or --finished", Exit.USAGE)
     app = open_store(arguments)
     (depth, *_) = [*app.transport.stats([arguments.queue]), QueueStats(queue=arguments.queue)]
-    waiting = depth.ready + depth.delayed
-    confirm(arguments, f"Delete {counted(waiting, 'waiting job')} of queue {arguments.queue!r}?")
+    waiting = counted(depth.ready + depth.delayed + depth.held, "waiting job")
+    suspended = f"{depth.suspended:,} of them are suspended in a step." if depth.suspended else ""
+    effect = effect_of_purge(app.transport, arguments.queue)
+    confirm(arguments, f"Delete {waiting} of queue {arguments.queue!r}?", facts=[suspended, effect])
     Printer().line(f"{counted(app.transport.purge(arguments.queue), 'job')} deleted")
+    if effect and arguments.yes:
+        Printer().line(effect)
     return Exit.OK
 
 
@@ -125,13 +131,18 @@ def _purge_finished(arguments: argparse.Namespace) -> int:
 
 
 def confirm(
-    arguments: argparse.Namespace, question: str, risk: str = "this permanently deletes jobs"
+    arguments: argparse.Namespace,
+    question: str,
+    risk: str = "this permanently deletes jobs",
+    facts: Sequence[str] = (),
 ) -> None:
     """Ask for confirmation. Raises `CommandFailed` unless the answer is yes."""
     if arguments.yes:
         return
     if not sys.stdin.isatty():
         raise CommandFailed(f"{risk}: pass --yes to confirm", Exit.USAGE)
+    for fact in filter(None, facts):
+        Printer(sys.stderr).line(fact)
     sys.stderr.write(f"{question} [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import argparse
 import sys
+from functools import partial
 
-from taskmq import App, ConfigError
-from taskmq.admin.control import revoke_handles, whoami
+from msgspec.structs import replace
+
+from taskmq import ConfigError
+from taskmq.admin.bulk import by_task, effect_of_ending
+from taskmq.admin.control import BATCH, OPEN, revoke_handles, revoke_ids, whoami
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.queue_names import known_queues
+from taskmq.base.slices import pages_of
 from taskmq.base.text import counted
 from taskmq.base.validation import nearest
+from taskmq.transport.job_states import WITHOUT_VALUES, all_pages
 
 from .admin import confirm
 from .app_loading import open_store
@@ -24,9 +31,10 @@ def pause(arguments: argparse.Namespace) -> int:
     """Stop workers from reserving jobs from a queue."""
     app = open_store(arguments)
     queue: str = arguments.queue
+    queues = known_queues(app.transport, app.queues())
     if app.pause(queue, reason=arguments.reason):
         Printer().line(f"queue {queue!r} is paused; to resume: taskmq resume {queue}")
-        _warn_if_unknown(app, queue)
+        _warn_if_unknown(queue, queues)
         return Exit.OK
     for known in app.paused():
         if known.queue == queue:
@@ -35,11 +43,8 @@ def pause(arguments: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _warn_if_unknown(app: App, queue: str) -> None:
+def _warn_if_unknown(queue: str, known: set[str]) -> None:
     """Warn if nothing uses the queue name, which is probably a typo."""
-    store = app.transport
-    known = {*app.queues(), *(stats.queue for stats in store.stats())}
-    known.update(name for worker in store.workers() for name in worker.queues)
     if queue not in known:
         hint = nearest(queue, sorted(known))
         sys.stderr.write(f"taskmq: warning: no job, worker or task names that queue yet{hint}\n")
@@ -64,16 +69,24 @@ def revoke(arguments: argparse.Namespace) -> int:
         raise ConfigError("name the jobs, or pass --task, --queue, --key or --workflow")
     app, printer = open_store(arguments), Printer()
     terminate: bool = arguments.terminate
+    store, ports, by = app._runtime.job_store, app._runtime.operator_ports, whoami()
     if arguments.jobs:
-        store, ports, by = app._runtime.job_store, app._runtime.operator_ports, whoami()
         answers = revoke_handles(store, arguments.jobs, terminate=terminate, by=by, ports=ports)
         for job_id, done in zip(arguments.jobs, answers, strict=True):
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
         return Exit.OK if all(answers) else Exit.FAILED
     selection = ", ".join(f"{name} {value!r}" for name, value in given.items())
     risk = "revoking jobs cannot be undone"
-    confirm(arguments, f"Revoke every unfinished job of {selection}?", risk)
-    printer.line(f"{counted(app.revoke(**given, terminate=terminate), 'job')} revoked")
+    if arguments.yes:
+        count = app.revoke(**given, terminate=terminate)
+    else:  # only the jobs that the question has counted
+        jobs = list(all_pages(store, replace(WITHOUT_VALUES, states=OPEN, **given)))
+        ids = [job.id for job in jobs]
+        question = f"Revoke {counted(len(ids), 'unfinished job')} of {selection}?"
+        confirm(arguments, question, risk, [by_task(jobs), effect_of_ending(store, ids)])
+        revoke_page = partial(revoke_ids, store, terminate=terminate, by=by, ports=ports)
+        count = sum(sum(revoke_page(page)) for page in pages_of(ids[::-1], BATCH))
+    printer.line(f"{counted(count, 'job')} revoked")
     return Exit.OK
 
 

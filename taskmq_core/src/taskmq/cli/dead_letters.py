@@ -6,6 +6,8 @@ import argparse
 from typing import Any
 
 from taskmq import App, ConfigError
+from taskmq.admin.bulk import by_task, effect_of_deleting
+from taskmq.admin.dead_letters import bury_with_logs
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import steps_of
@@ -98,7 +100,7 @@ def replay(arguments: argparse.Namespace) -> int:
     args = parse_json("--args", arguments.args, list)
     kwargs = parse_json("--kwargs", arguments.kwargs, dict)
     if any(edits):
-        letter = app.dead_letters.get(arguments.jobs[0])
+        letter = app.dead_letters._editable(arguments.jobs[0])
         args = _unmasked(app, letter, "args", args)
         kwargs = _unmasked(app, letter, "kwargs", kwargs)
     for job_id in arguments.jobs:
@@ -125,13 +127,15 @@ def purge_letters(arguments: argparse.Namespace) -> int:
     if arguments.all and (arguments.queue or arguments.task):
         raise CommandFailed("--all takes no --queue or --task", Exit.USAGE)
     app = open_store(arguments)
-    confirm(arguments, _question(arguments))
-    count = app.dead_letters.purge(queue=arguments.queue, task=arguments.task)
+    letters = list(app.dead_letters.list(queue=arguments.queue, task=arguments.task))
+    facts = [by_task(letters), effect_of_deleting(letters)]
+    confirm(arguments, _question(arguments, len(letters)), facts=facts)
+    count = bury_with_logs(app._runtime.job_store, [letter.id for letter in letters])
     Printer().line(f"{counted(count, 'dead letter')} deleted")
     return Exit.OK
 
 
-def _question(arguments: argparse.Namespace) -> str:
+def _question(arguments: argparse.Namespace, count: int) -> str:
     of_queue = f" of queue {arguments.queue!r}" if arguments.queue else ""
     of_task = f" of task {arguments.task!r}" if arguments.task else ""
-    return f"Delete all dead letters{of_queue}{of_task}?"
+    return f"Delete {counted(count, 'dead letter')}{of_queue}{of_task}?"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import argparse
 
-from taskmq.admin.jobs import why_not_moved
-from taskmq.jobs.options import instant
+from taskmq.admin.jobs import typed_due_time, why_not_moved
+from taskmq.base.units import zone_of
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
@@ -17,10 +17,10 @@ __all__ = ["reschedule"]
 
 def reschedule(arguments: argparse.Namespace) -> int:
     """Print the new time, or fail with the reason why the job stays."""
-    eta = parse_instant("--eta", arguments.eta) or 0.0
     app = open_store(arguments)
+    eta = parse_instant("--eta", arguments.eta, zone_of(app.config.timezone)) or 0.0
     job, now = app.result(arguments.job), app._runtime.clock.now()
-    due_at = max(now, instant("--eta", eta, now))
+    due_at = typed_due_time("--eta", eta, now)
     if not job.reschedule(eta):
         reason = why_not_moved(job.id, job.record, due_at)
         raise CommandFailed(f"job {job.id} {reason}; nothing was changed")

@@ -7,7 +7,7 @@ from typing import Any
 
 from taskmq import ConfigError
 from taskmq.base.text import counted, shortened
-from taskmq.base.units import parse_seconds_or_time, refuse_unix_time
+from taskmq.base.units import parse_seconds_or_time, refuse_unix_time, with_offset
 from taskmq.codec import BUILT_IN, ENCRYPTED, SKIPPED, Payload
 from taskmq.codec.exact_numbers import load_input
 from taskmq.codec.payload_references import OFFLOADED
@@ -34,13 +34,16 @@ def parse_json(option: str, text: str | None, kind: type[list[Any]] | type[dict[
     return value
 
 
-def parse_instant(option: str, text: str | None) -> float | datetime.datetime | None:
-    """Seconds from now, or an ISO 8601 instant with its time zone. Raises `ConfigError`."""
+def parse_instant(
+    option: str, text: str | None, zone: datetime.tzinfo = datetime.timezone.utc
+) -> float | datetime.datetime | None:
+    """Seconds from now, or an instant with an offset or the abbreviation of ``zone``.
+    Raises `ConfigError`."""
     if text is None:
         return None
     refuse_unix_time(option, text)
     try:
-        moment = parse_seconds_or_time(text)
+        moment = parse_seconds_or_time(with_offset(option, text, zone))
     except ValueError:
         raise ConfigError(
             f"{option} must be seconds or a time such as 2030-01-31T09:00:00Z, got {text!r}"

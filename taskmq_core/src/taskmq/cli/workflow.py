@@ -64,7 +64,7 @@ def list_workflows(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     printer, now = Printer(timezone=app.config.timezone), app._runtime.clock.now()
     limit: int = arguments.limit
-    found = Workflows(app).all(limit + 1, name=arguments.name)
+    found = Workflows(app).all(limit + 1, name=arguments.name, state=arguments.state)
     if arguments.json:
         printer.json(
             [{**msgspec.structs.asdict(head), "state": state} for head, state in found[:limit]]

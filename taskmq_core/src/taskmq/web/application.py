@@ -30,7 +30,7 @@ from taskmq.transport import keeps_jobs
 from taskmq.transport.event_source import event_source_of
 
 from .access import AccessMiddleware, AccessPolicy, Authenticate
-from .actions import ACTIONS, enabled_actions, perform
+from .actions import ACTIONS, RepeatGuard, enabled_actions, perform
 from .context import Context, Fields
 from .job_data import JobData, Redact
 from .monitor import Monitor
@@ -138,6 +138,7 @@ class Endpoints:
         self._context = context
         self._zone = zone_of(context.app.config.timezone)
         self._renderer = Renderer(self._zone)
+        self._repeats = RepeatGuard()
         self.routes = self._routes()
 
     def respond(self, request: Request, body: bytes) -> Response:
@@ -208,10 +209,19 @@ class Endpoints:
         except HTTPException as refusal:
             audit.warning("%r: %s refused: %s", user.name, name, refusal.detail)
             raise
-        outcome = perform(self._context, name, Fields(fields, self._zone_of(request)), user.name)
+        form = dict(fields)
+        is_once = not _is_api(request) and fields.pop("once", None) is not None
+        given = Fields(fields, self._zone_of(request), is_typed=not _is_api(request))
+        action = partial(perform, self._context, name, given, user.name)
+        outcome = self._repeats.run(name, form, action) if is_once else action()
         if _wants_json(request):
-            return _json(outcome)
-        return self._page(request, "message", {"title": "Done", "text": outcome.message})
+            return _json(outcome.as_document())
+        if outcome.confirm is not None:
+            confirmed = {**fields, "preview": "", **outcome.confirm}
+            values = {"path": name, "fields": confirmed, "text": outcome.message}
+            return self._page(request, "confirmation", values)
+        title = "Done" if outcome.count else "Nothing was changed"
+        return self._page(request, "message", {"title": title, "text": outcome.message})
 
     def _zone_of(self, request: Request) -> tzinfo:
         return timezone.utc if _is_api(request) else self._zone

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 import reprlib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from taskmq.app import App
@@ -17,6 +17,7 @@ from taskmq.transport import Documents, Transport, keeps_jobs
 from taskmq.transport.remote_control import RemoteControl
 
 from .job_data import JobData
+from .manual_runs import ManualRuns
 from .monitor import CompletedStore, Monitor, ObservedStore
 from .sampler import Sampler
 
@@ -34,6 +35,7 @@ class Context:
     data: JobData
     actions: frozenset[str]
     """The names of the enabled actions."""
+    manual_runs: ManualRuns = field(default_factory=ManualRuns)
 
     @property
     def history(self) -> Documents | None:
@@ -63,6 +65,10 @@ class Context:
         monitor = self.sampler.monitor
         return None if monitor is None else monitor.source.remote_control()
 
+    def queues(self) -> set[str]:
+        """The queues of the app, and those that the pages show."""
+        return {*self.app.queues(), *(each.queue for each in self.sampler.snapshot().queues)}
+
     def live_workers(self) -> dict[str, WorkerRecord]:
         """By name, as of now: those in the store, and those that only events report."""
         monitor, now = self.sampler.monitor, self.app._runtime.clock.now()
@@ -77,6 +83,8 @@ class Fields:
 
     values: Mapping[str, Any]
     zone: datetime.tzinfo = datetime.timezone.utc
+    is_typed: bool = False
+    """Whether they come from a form. A program may mean what a person has mistyped."""
 
     def text(self, name: str) -> str:
         """A field's text; empty if it is absent."""

@@ -75,17 +75,25 @@ def page_of_jobs(context: Context, fields: Fields, limit: int) -> SearchPage:
 
 
 def all_matches(context: Context, fields: Fields, applies: Accept) -> Matches:
-    """The jobs that `page_of_jobs` lists on all its pages, and to which an action ``applies``."""
+    """The jobs that `page_of_jobs` lists on all its pages, and to which an action ``applies``.
+    Here ``task`` is a whole name: a part of one would take other tasks' jobs too."""
     if not (fields.is_set("all") or any(fields.text(name).strip() for name in FILTERS)):
         raise ConfigError(f'no jobs selected: pass any of {", ".join(FILTERS)}, or "all": true')
     found: dict[str, JobRecord] = {}
-    pages, cursor = _Search(context, fields, BATCH), ""
+    pages, cursor = _Search(context, fields, BATCH, is_whole_name=True), ""
     while len(found) <= MAX_MATCHES:
         page = pages.page(cursor)
         found.update((job.id, job) for job in page.jobs if applies(job))
         if page.cursor is None:
             break
         cursor = page.cursor
+    if not found and (task := fields.text("task").strip()):
+        similar = sorted({job.task for job in page_of_jobs(context, fields, BATCH).jobs} - {task})
+        if similar:
+            raise ConfigError(
+                f"nothing was changed: no matching job has the task {task!r}. An action needs a "
+                f"whole name, such as {', '.join(similar[:5])}"
+            )
     return Matches(
         list(islice(found.values(), MAX_MATCHES)), len(found) > MAX_MATCHES, pages.warning
     )
@@ -116,10 +124,12 @@ class _Position:
 
 
 class _Search:
-    def __init__(self, context: Context, fields: Fields, limit: int) -> None:
+    def __init__(
+        self, context: Context, fields: Fields, limit: int, *, is_whole_name: bool = False
+    ) -> None:
         self._context, now = context, context.app._runtime.clock.now()
         task, argument = fields.text("task").strip() or None, fields.text("argument").strip()
-        is_name = task is not None and is_task_name(context, task)
+        is_name = task is not None and (is_whole_name or is_task_name(context, task))
         self._wanted = JobScan(
             queue=fields.text("queue") or None,
             task=task if is_name else None,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import secrets
 from functools import partial
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -21,7 +22,7 @@ from .submissions import COOKIE, csrf_token
 
 __all__ = ["Renderer"]
 
-FILTERS = ("id", "task", "argument", "queue", "state", "since", "until", "error", "search")
+FILTERS = ("id", "task", "argument", "queue", "state", "since", "until", "error", "search", "name")
 """The query parameters that links to other pages of a list keep."""
 LAST_INSTANT = 253_402_214_399.0
 """A day before the end of the year 9999, so that it exists in every time zone."""
@@ -62,6 +63,7 @@ class Renderer:
             values,
             url=url,
             csrf=token,
+            once=secrets.token_hex(8),
             user=request.state.taskmq_user,
             query=query,
             filters={key: query[key] for key in FILTERS if key in query},

@@ -28,18 +28,25 @@ class Workflows:
         self._app = app
 
     def all(
-        self, limit: int = DEFAULT_LIMIT, *, name: str | None = None
+        self,
+        limit: int = DEFAULT_LIMIT,
+        *,
+        name: str | None = None,
+        state: WorkflowState | str | None = None,
     ) -> list[tuple[Head, WorkflowState]]:
-        """The newest workflows and their states, newest first, optionally filtered by ``name``."""
+        """The newest workflows and their states, newest first, with this ``name`` and ``state``."""
         store = self._app._runtime.job_store
-        found: list[Head] = []
+        found: list[tuple[Head, WorkflowState]] = []
+        wanted = None if state is None else WorkflowState(state)
         known = [head for head in workflow_plans.heads(store) if name is None or head.name == name]
         while known and len(found) < limit:
-            page = known[: limit - len(found)]
+            page = known[: limit if wanted else limit - len(found)]
             known = known[len(page) :]
             gone = workflow_plans.prune(store, self._app._runtime.clock.now(), page)
-            found += [head for head in page if head.id not in gone]
-        return list(zip(found, state_of(store, found), strict=True))
+            kept = [head for head in page if head.id not in gone]
+            rows = zip(kept, state_of(store, kept), strict=True)
+            found += [row for row in rows if wanted in (None, row[1])]
+        return found[:limit]
 
     def get(self, workflow_id: str) -> WorkflowRun:
         """The handle of a workflow. Raises `UnknownWorkflow`."""

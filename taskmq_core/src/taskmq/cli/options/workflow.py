@@ -20,6 +20,12 @@ def add_workflow_commands(actions: Any, add: AddCommand) -> None:
     )
     listing.add_argument("--name", help="filter by workflow name")
     listing.add_argument(
+        "--state",
+        type=str.upper,
+        choices=("RUNNING", "PAUSED", "FAILED", "SUCCEEDED", "REVOKED"),
+        help="filter by state",
+    )
+    listing.add_argument(
         "--limit", type=count, default=20, metavar="N", help="list at most N (default: 20)"
     )
     add_json(listing)

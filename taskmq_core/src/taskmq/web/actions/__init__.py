@@ -24,8 +24,9 @@ from . import (
     workflows,
 )
 from .outcome import Outcome
+from .repeats import RepeatGuard
 
-__all__ = ["ACTIONS", "SUBMIT", "Outcome", "enabled_actions", "perform"]
+__all__ = ["ACTIONS", "SUBMIT", "Outcome", "RepeatGuard", "enabled_actions", "perform"]
 
 logger = logging.getLogger("taskmq.web.audit")
 
@@ -42,29 +43,32 @@ class Action:
     fields: tuple[str, ...]
 
 
-LETTERS = ("ids", "task", "error", "queue", "all")
-MATCHES = (*FILTERS, "all")
+CHECKED = ("preview", "seen")
+LETTERS = ("ids", "task", "error", "queue", "all", *CHECKED)
+MATCHES = (*FILTERS, "all", *CHECKED)
 
 ACTIONS = {
     "queues/pause": Action(queues.pause, ("queue", "reason")),
     "queues/resume": Action(queues.resume, ("queue",)),
-    "jobs/revoke": Action(revocation.revoke, ("ids",)),
-    "jobs/signal": Action(jobs.signal, ("id", "name", "value", "value_json", "key")),
+    "jobs/revoke": Action(revocation.revoke, ("ids", "preview")),
+    "jobs/signal": Action(jobs.signal, ("id", "name", "value", "value_json", "key", "wait")),
     "jobs/run-now": Action(jobs.run_now, ("id",)),
     "dead-letters/replay": Action(dead_letters.replay, LETTERS),
     "dead-letters/delete": Action(dead_letters.delete, LETTERS),
-    "dead-letters/edit": Action(dead_letters.edit, ("id", "args", "kwargs", "queue", "from_step")),
+    "dead-letters/edit": Action(
+        dead_letters.edit, ("id", "args", "kwargs", "queue", "from_step", "seen")
+    ),
     "schedules/pause": Action(schedules.pause, ("name",)),
     "schedules/resume": Action(schedules.resume, ("name",)),
-    "schedules/run": Action(schedules.run, ("name",)),
-    "workflows/retry": Action(workflows.retry, ("id",)),
-    "workflows/cancel": Action(workflows.cancel, ("id",)),
+    "schedules/run": Action(schedules.run, ("name", "seen")),
+    "workflows/retry": Action(workflows.retry, ("id", "seen")),
+    "workflows/cancel": Action(workflows.cancel, ("id", "preview")),
     "workflows/pause": Action(workflows.pause, ("id", "reason")),
     "workflows/resume": Action(workflows.resume, ("id",)),
-    "queues/purge": Action(queues.purge, ("queue",)),
+    "queues/purge": Action(queues.purge, ("queue", "at_most", *CHECKED)),
     "jobs/reschedule": Action(rescheduling.reschedule, ("id", "eta")),
-    "jobs/terminate": Action(revocation.terminate, ("ids",)),
-    "jobs/run-again": Action(jobs.run_again, ("ids",)),
+    "jobs/terminate": Action(revocation.terminate, ("ids", "preview")),
+    "jobs/run-again": Action(jobs.run_again, ("ids", "preview")),
     SUBMIT: Action(jobs.submit, ("task", "args", "kwargs", "queue", "eta", "key")),
     "matches/revoke": Action(revocation.revoke_matches, MATCHES),
     "matches/terminate": Action(revocation.terminate_matches, MATCHES),
@@ -92,7 +96,7 @@ def perform(context: Context, name: str, fields: Fields, user: str) -> Outcome:
     given = {
         field: "(not logged)" if field in NOT_LOGGED else fields.values[field]
         for field in action.fields
-        if fields.values.get(field)
+        if fields.values.get(field) and field != "seen"
     }
     target = shortened(repr(given), MAX_LOGGED)
     try:
@@ -103,11 +107,14 @@ def perform(context: Context, name: str, fields: Fields, user: str) -> Outcome:
         raise
     finally:
         context.sampler.invalidate()
-    logger.warning("%r: %s %s changed %d", user, name, target, outcome.count)
+    if outcome.confirm is None:
+        logger.warning("%r: %s %s changed %d", user, name, target, outcome.count)
     return outcome
 
 
 def _refuse_unknown(name: str, fields: Fields) -> None:
+    if fields.values.get("preview", False) not in (True, False, "true"):
+        raise ConfigError("nothing was changed: preview must be true or false")
     known = ACTIONS[name].fields
     for field in sorted(fields.values.keys() - set(known)):
         raise ConfigError(

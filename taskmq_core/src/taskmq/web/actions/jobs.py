@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Sequence
 
+from taskmq.admin.bulk import by_task
+from taskmq.admin.jobs import typed_due_time
 from taskmq.admin.masking.edits import refuse_masks
 from taskmq.admin.masking.names import SecretNames
+from taskmq.admin.queue_names import check_queue
 from taskmq.admin.steps import run_delayed
 from taskmq.base.text import counted
 from taskmq.base.validation import nearest
 from taskmq.client.encrypted_stores import refuse_plaintext
+from taskmq.client.signal_checks import wait_to_answer
 from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.jobs.options import Options
 from taskmq.records import JobRecord
@@ -19,9 +23,10 @@ from taskmq.transport.remote_control import NewJob
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of
-from taskmq.web.job_search import all_matches, is_task_name, known_tasks
+from taskmq.web.job_search import Matches, all_matches, is_task_name, known_tasks
 
-from .outcome import Outcome, sentences
+from .outcome import Outcome, lines, sentences
+from .selections import Bulk, seen_test
 
 __all__ = [
     "run_again",
@@ -33,15 +38,19 @@ __all__ = [
 
 
 def run_again(context: Context, fields: Fields, user: str) -> Outcome:
-    return _run_again(context, records_of(context, fields.ids()))
+    jobs = list(records_of(context, fields.ids()).values())
+    if not fields.is_set("preview"):
+        return _run_again(context, jobs, user)
+    question = RUN_AGAIN.question.format(counted(len(jobs), "job"))
+    return Outcome(lines(question, by_task(filter(None, jobs))), len(jobs), confirm={})
 
 
 def run_matches_again(context: Context, fields: Fields, user: str) -> Outcome:
-    matches = all_matches(context, fields, lambda _: True)
-    outcome = _run_again(context, {job.id: job for job in matches.jobs})
+    matches = all_matches(context, fields, seen_test(fields))
     # The same jobs would match again, so "repeat it" would run them twice.
     rest = "Older jobs match too: narrow the time range to reach them." if matches.has_more else ""
-    return Outcome(sentences(outcome.message, rest, matches.warning), outcome.count)
+    matches = Matches(matches.jobs, warning=sentences(rest, matches.warning))
+    return RUN_AGAIN.run(context, fields, user, matches)
 
 
 def submit(context: Context, fields: Fields, user: str) -> Outcome:
@@ -55,6 +64,10 @@ def submit(context: Context, fields: Fields, user: str) -> Outcome:
     refuse_masks("the arguments", [args, kwargs], SecretNames(context.app.config.secret_names))
     eta, key = fields.when("eta"), fields.text("key") or None
     Options(eta=eta)  # the checks of a native submit, also for a Celery task
+    if fields.is_typed and eta is not None:
+        typed_due_time("eta", eta, context.app._runtime.clock.now())
+    if fields.is_typed and queue:
+        check_queue(context.app.transport, context.queues(), queue)
     job = _submit(context, NewJob(task, args, kwargs, queue or None, eta=eta, key=key))
     if not job.created:
         return Outcome(f"Nothing was submitted: job {job.id} has the same key.", 0, job.id)
@@ -68,7 +81,10 @@ def signal(context: Context, fields: Fields, user: str) -> Outcome:
     has_text = text.strip() if isinstance(text, str) else fields.text("value_json")
     value = fields.parsed("value_json", "the value") if has_text else fields.values.get("value")
     refuse_plaintext(context.app._runtime)
-    context.app.result(job_id).signal(name, value, key=fields.text("key") or None)
+    key, wait = fields.text("key") or None, fields.text("wait") or None
+    if wait is None and fields.is_typed:
+        wait = wait_to_answer(context.app.transport, job_id, name, key)
+    context.app.result(job_id).signal(name, value, key=key, wait=wait)
     return Outcome(f"Sent the signal {name}.", 1)
 
 
@@ -79,11 +95,11 @@ def run_now(context: Context, fields: Fields, user: str) -> Outcome:
     return Outcome("The job is ready to run.", 1)
 
 
-def _run_again(context: Context, jobs: Mapping[str, JobRecord | None]) -> Outcome:
+def _run_again(context: Context, jobs: Sequence[JobRecord | None], user: str) -> Outcome:
     """An outage ends the loop, so that the message can say how many were submitted before it."""
     new: list[str] = []
     skipped, is_gated = Counter[str](), False
-    for number, job in enumerate(jobs.values()):
+    for number, job in enumerate(jobs):
         try:
             copy = _copy(context, job)
             submitted = _submit(context, copy)
@@ -104,7 +120,10 @@ def _run_again(context: Context, jobs: Mapping[str, JobRecord | None]) -> Outcom
     head = f"Submitted job {only}." if only else f"Submitted {counted(len(new), 'job')}."
     gate = "A worker skips a job whose dedup key is still held." if is_gated else ""
     reasons = (f"Skipped {count:,}: {reason}." for reason, count in skipped.most_common(5))
-    return Outcome(sentences(head, gate, *reasons), len(new), only)
+    return Outcome(sentences(head, gate, *reasons), len(new), only, skipped.total())
+
+
+RUN_AGAIN = Bulk("Submit a copy of {}, with the same arguments?", "job", _run_again)
 
 
 def _submit(context: Context, job: NewJob) -> new_jobs.Submitted:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
-__all__ = ["Outcome", "changed", "sentences"]
+__all__ = ["Outcome", "changed", "lines", "sentences"]
 
 
 @dataclass(frozen=True)
@@ -14,6 +14,15 @@ class Outcome:
     message: str
     count: int
     job: str | None = None
+    left: int = 0
+    """How many of the selected things did not change."""
+    confirm: dict[str, str] | None = None
+    """If set, nothing has changed yet: ``message`` is a question, and ``count`` is what would
+    change. To go on, repeat the request with these fields in place of ``preview``."""
+
+    def as_document(self) -> dict[str, object]:
+        absent = {"left": 0, "confirm": None}
+        return {name: x for name, x in asdict(self).items() if (name, x) not in absent.items()}
 
 
 def changed(has_changed: bool, subject: str, state: str) -> Outcome:
@@ -24,3 +33,8 @@ def changed(has_changed: bool, subject: str, state: str) -> Outcome:
 def sentences(*parts: str) -> str:
     """The parts that are not empty."""
     return " ".join(filter(None, parts))
+
+
+def lines(*parts: str) -> str:
+    """The parts that are not empty, each on a line."""
+    return "\n".join(filter(None, parts))

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from taskmq.admin.diagnosis import format_duration
-from taskmq.admin.jobs import why_not_moved
+from taskmq.admin.jobs import typed_due_time, why_not_moved
 from taskmq.errors import ConfigError
-from taskmq.jobs.options import instant
 from taskmq.web.context import Context, Fields
 
 from .outcome import Outcome
@@ -17,7 +16,7 @@ def reschedule(context: Context, fields: Fields, user: str) -> Outcome:
     job, now = context.app.result(fields.required("id")), context.app._runtime.clock.now()
     if (eta := fields.when("eta")) is None:
         raise ConfigError("eta is missing")
-    due_at = max(now, instant("eta", eta, now))
+    due_at = typed_due_time("eta", eta, now)
     if not job.reschedule(eta):
         reason = why_not_moved(job.id, job.record, due_at)
         return Outcome(f"Nothing was changed: the job {reason}.", 0)

@@ -7,6 +7,7 @@ from itertools import compress
 
 from msgspec.structs import replace
 
+from taskmq.admin.bulk import by_task, effect_of_ending
 from taskmq.admin.control import BATCH, note, revoke_ids
 from taskmq.admin.revoked_jobs import jobs_behind
 from taskmq.base.slices import pages_of
@@ -19,11 +20,12 @@ from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of
 from taskmq.web.job_search import all_matches
 
-from .outcome import Outcome, sentences
+from .outcome import Outcome, lines, sentences
+from .selections import STALE, Bulk, seen_test
 
 __all__ = [
+    "REVOKE",
     "revoke",
-    "revoke_jobs",
     "revoke_matches",
     "revoke_stored",
     "terminate",
@@ -63,21 +65,49 @@ def _revoke_named(context: Context, fields: Fields, user: str, *, terminate: boo
     jobs = records_of(context, fields.ids())
     others = [id for _, ids in jobs_behind(context.app.transport, list(jobs)) for id in ids]
     selection = jobs | {id: None for id in others if id not in jobs}
-    return revoke_jobs(context, selection, user, terminate=terminate)
+    if not fields.is_set("preview"):
+        return _revoke_jobs(context, selection, user, terminate=terminate)
+    ids = _unfinished(selection)
+    if not ids:
+        return Outcome(STALE, 0)
+    question = lines(
+        (TERMINATE if terminate else REVOKE).question.format(counted(len(ids), "job")),
+        by_task(filter(None, map(selection.get, ids))),
+        effect_of_ending(context.app.transport, ids),
+    )
+    return Outcome(question, len(ids), confirm={})
 
 
 def _revoke_matches(context: Context, fields: Fields, user: str, *, terminate: bool) -> Outcome:
-    matches = all_matches(context, fields, lambda job: job.state not in TERMINAL)
-    outcome = revoke_jobs(context, {job.id: job for job in matches.jobs}, user, terminate=terminate)
-    return Outcome(sentences(outcome.message, matches.note), outcome.count)
+    is_seen = seen_test(fields)
+    matches = all_matches(context, fields, lambda job: job.state not in TERMINAL and is_seen(job))
+    return (TERMINATE if terminate else REVOKE).run(context, fields, user, matches)
 
 
-def revoke_jobs(context: Context, jobs: Selection, user: str, *, terminate: bool) -> Outcome:
+def _bulk(question: str, *, terminate: bool) -> Bulk:
+    def apply(context: Context, jobs: list[JobRecord], user: str) -> Outcome:
+        return _revoke_jobs(context, {job.id: job for job in jobs}, user, terminate=terminate)
+
+    def effect(context: Context, jobs: list[JobRecord]) -> str:
+        return effect_of_ending(context.app.transport, [job.id for job in jobs])
+
+    return Bulk(f"{question} This cannot be undone.", "job", apply, effect)
+
+
+REVOKE = _bulk("Revoke {}?", terminate=False)
+TERMINATE = _bulk("Revoke {}, and kill any that is running?", terminate=True)
+
+
+def _unfinished(jobs: Selection) -> list[str]:
+    return [job_id for job_id, job in jobs.items() if job is None or job.state not in TERMINAL]
+
+
+def _revoke_jobs(context: Context, jobs: Selection, user: str, *, terminate: bool) -> Outcome:
     store, control = context.app.transport, context.remote_control
-    ids = [job_id for job_id, job in jobs.items() if job is None or job.state not in TERMINAL]
-    remarks = []
+    ids, remarks = _unfinished(jobs), []
     if keeps_jobs(store) or control is None:
         messages = _messages(context, [job for job in map(jobs.get, ids) if job])
+        remarks.append(effect_of_ending(store, ids))
         ids = revoke_stored(context, ids, user, terminate=terminate)
         head = f"Revoked {counted(len(ids), 'job')}."
         if messages and context.sampler.monitor is not None:
@@ -98,7 +128,7 @@ def revoke_jobs(context: Context, jobs: Selection, user: str, *, terminate: bool
         remarks.append(f"{counted(rest, 'job')} had already finished, or could not be found.")
     running = [job for job in map(jobs.get, ids) if job and job.state is JobState.RUNNING]
     effect = _effect_on_running(context, running, terminate=terminate)
-    return Outcome(sentences(head, effect, *remarks), len(ids))
+    return Outcome(sentences(head, effect, *remarks), len(ids), left=rest)
 
 
 def _messages(context: Context, jobs: list[JobRecord]) -> list[JobRecord]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from taskmq.errors import ConfigError, UnknownSchedule
-from taskmq.scheduler import Schedules
+from taskmq.errors import ConfigError, TransportError, UnknownSchedule
+from taskmq.scheduler import Run, Schedules
 from taskmq.web.context import Context, Fields
+from taskmq.web.views.schedules import schedules
 
 from .outcome import Outcome, changed
 
@@ -25,20 +26,28 @@ def resume(context: Context, fields: Fields, user: str) -> Outcome:
 
 
 def run(context: Context, fields: Fields, user: str) -> Outcome:
-    name = fields.required("name")
+    """``seen`` is the id of the last run that the page showed, or ``none``."""
+    name, seen = fields.required("name"), fields.text("seen")
+    rows = schedules(context, fields)["schedules"] if seen else []
+    if any(row["name"] == name and row["last_job"] not in (seen, None) for row in rows):
+        return Outcome(f"Nothing was changed: {name} has run since the page was loaded.", 0)
     return Outcome(f"Enqueued a run of {name}.", 1, _run(context, name))
 
 
 def _run(context: Context, name: str) -> str:
+    app = context.app
     try:
-        return Schedules(context.app).run(name)
+        return Schedules(app).run(name)
     except UnknownSchedule:
-        for external in context.app._runtime.external_schedules():
-            with suppress(UnknownSchedule):
-                return external.run(name)
-            for real_name, shown in context.data.schedules(external).items():
-                if shown.name == name:
-                    return external.run(real_name)
+        sources = [(x, context.data.schedules(x)) for x in app._runtime.external_schedules()]
+        names = {shown.name for _, listed in sources for shown in listed.values()}
+        for external, listed in sources:
+            for real_name, shown in listed.items():
+                if name in (real_name, shown.name):
+                    done = Run(app._runtime.clock.now(), external.run(real_name))
+                    with suppress(TransportError):  # the job has been sent
+                        context.manual_runs.note(app.transport, shown.name, done, names)
+                    return done.job_id
         raise
 
 

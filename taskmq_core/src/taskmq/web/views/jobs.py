@@ -6,7 +6,10 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+import msgspec
+
 from taskmq.admin.blockers import blocked_by_letters, blockers_of
+from taskmq.admin.bulk import fingerprint
 from taskmq.admin.diagnosis import Situation, blocking, diagnose
 from taskmq.admin.jobs import MAX_TESTED, SearchPage, search, situation_of
 from taskmq.admin.step_display import shown_steps
@@ -22,7 +25,7 @@ from taskmq.web.job_data import error_kind
 from taskmq.web.job_lists import rows_of
 from taskmq.web.job_lookup import find_job
 from taskmq.web.job_output import shown_output
-from taskmq.web.job_search import page_of_jobs
+from taskmq.web.job_search import is_task_name, page_of_jobs
 from taskmq.web.new_jobs import why_not_run_again
 from taskmq.web.state_tabs import state_tabs
 
@@ -47,6 +50,7 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
     tasks = {task for worker in snapshot.workers for task in worker.tasks}
     return {
         "jobs": _rows(context, page.jobs),
+        "seen": _seen(page.jobs),
         "cursor": page.cursor,
         "newest_first": page.newest_first,
         "note": page.note,
@@ -55,6 +59,10 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         "known_queues": [queue.queue for queue in snapshot.queues],
         "known_tasks": sorted({*tasks, *(each.task for each in page.jobs)}),
     }
+
+
+def _seen(jobs: list[JobRecord]) -> str:
+    return "".join(map(fingerprint, jobs))
 
 
 def _rows(context: Context, jobs: list[JobRecord]) -> list[dict[str, Any]]:
@@ -109,6 +117,8 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
             "from_backend": result.source == "backend",
         },
         "findings": findings,
+        "seen": fingerprint(found),
+        "can_edit": is_stored and (found.state is JobState.FAILED or row["status"] == "parked"),
         "blockers": rows_of(context, blockers_of(store, found)),
         "blocked": [data.row(each) for each in behind if each is not None],
         "can_signal": can_wake,
@@ -122,18 +132,21 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
 
 
 def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
+    task, error = fields.text("task").strip() or None, fields.text("error").strip()
+    is_name = task is not None and not context.sampler.broker_error and is_task_name(context, task)
     wanted = JobScan(
         state=JobState.FAILED,
-        queue=fields.text("queue") or None,
-        task=fields.text("task") or None,
+        queue=fields.text("queue").strip() or None,
+        task=task if is_name else None,
+        task_part=None if is_name else task,
         limit=MAX_GROUPED_LETTERS,
     )
-    monitor, error = context.job_monitor, fields.text("error")
-    read = _read_letters(context, wanted, fields.text("cursor"))
+    monitor = context.job_monitor
+    read = _read_letters(context, wanted, error, fields.text("cursor"))
     page = read or SearchPage([])
-    latest = JobScan(state=wanted.state, queue=wanted.queue, task=wanted.task, limit=PAGE)
-    letters = [letter for letter in page.jobs if error in ("", error_kind(letter))]
-    letters.sort(key=_failed_at, reverse=True)
+    latest = msgspec.structs.replace(wanted, limit=PAGE)
+    letters = sorted(page.jobs, key=_failed_at, reverse=True)
+    listed = letters[: MAX_GROUPED_LETTERS if error else PAGE]
     groups: dict[tuple[str, str], list[JobRecord]] = {}
     for letter in letters:
         groups.setdefault((letter.task, error_kind(letter)), []).append(letter)
@@ -152,9 +165,10 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
             for (task, kind), each in groups.items()
         ],
         "jobs": [
-            {**context.data.row(letter), "blocks": blocked.get(letter.id)}
-            for letter in letters[: MAX_GROUPED_LETTERS if error else PAGE]
+            {**context.data.row(letter), "blocks": blocked.get(letter.id)} for letter in listed
         ],
+        "seen": _seen(listed),
+        "known_queues": sorted(context.queues()),
         "are_blocked_counted": all(each.is_complete for each in blocked.values()),
         "grouped": None if read is None else len(letters),
         "failed": None if monitor is None else failed_jobs(context, monitor, latest),
@@ -162,12 +176,13 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
     }
 
 
-def _read_letters(context: Context, wanted: JobScan, cursor: str) -> SearchPage | None:
+def _read_letters(context: Context, wanted: JobScan, error: str, cursor: str) -> SearchPage | None:
     """``None`` if a broker without a store is unreachable: the page still has its events."""
     if context.sampler.broker_error:
         return None
+    accept = (lambda letter: error_kind(letter) == error) if error else None
     try:
-        return search(context.app.transport, wanted, cursor)
+        return search(context.app.transport, wanted, cursor, accept)
     except TransportUnavailable:
         if context.job_monitor is None:
             raise

@@ -5,18 +5,28 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq.admin.schedules import ExternalSchedule
-from taskmq.scheduler import ScheduleInfo, Schedules
+from taskmq.scheduler import Run, ScheduleInfo, Schedules
 from taskmq.web.context import Context, Fields
 
 __all__ = ["schedules"]
 
 UPCOMING = 3
+NOT_STORED = {
+    "state": "not stored",
+    "detail": "It is in the code, but will not run until taskmq worker or taskmq beat starts.",
+}
 
 
 def schedules(context: Context, fields: Fields) -> dict[str, Any]:
-    rows = [_stored(context, info) for info in Schedules(context.app).all()]
+    own = Schedules(context.app)
+    rows = [_stored(context, info) for info in own.all()]
+    unstored = (_stored(context, info) for info in own.unstored())
+    rows += [row if row["state"] == "disabled" else row | NOT_STORED for row in unstored]
     for external in context.app._runtime.external_schedules():
-        rows += map(_external, context.data.schedules(external).values())
+        manual = context.manual_runs.read(context.app.transport)
+        rows += [
+            _external(x, manual.get(x.name)) for x in context.data.schedules(external).values()
+        ]
     return {"schedules": rows}
 
 
@@ -52,7 +62,9 @@ def _state(context: Context, info: ScheduleInfo) -> tuple[str, str]:
     return ("active" if info.next_run else "finished"), ""
 
 
-def _external(schedule: ExternalSchedule) -> dict[str, Any]:
+def _external(schedule: ExternalSchedule, manual: Run | None) -> dict[str, Any]:
+    if manual is not None and manual.due < (schedule.last_run_at or 0.0):
+        manual = None
     return {
         "name": schedule.name,
         "task": schedule.task,
@@ -61,6 +73,6 @@ def _external(schedule: ExternalSchedule) -> dict[str, Any]:
         "detail": schedule.detail,
         "external": True,
         "next_runs": [] if schedule.next_run_at is None else [schedule.next_run_at],
-        "last_run_at": schedule.last_run_at,
-        "last_job": None,
+        "last_run_at": schedule.last_run_at if manual is None else manual.due,
+        "last_job": None if manual is None else manual.job_id,
     }
