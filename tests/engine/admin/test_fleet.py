@@ -83,8 +83,17 @@ def test_a_queue_is_active_only_with_a_worker_that_takes_jobs(fields, state, cod
 def test_a_local_worker_that_has_exited_is_stale_at_once():
     with subprocess.Popen([sys.executable, "-c", ""]) as process:
         pass
-    found = worker_row(worker(pid=process.pid, process=mark_of_this_process(), running=2), NOW)
+    exited = worker(pid=process.pid, process=mark_of_this_process(), running=2)
+    found = worker_row(exited, NOW)
     assert (found["state"], found["running"]) == ("stale", None)
+    assert (row(exited, running=2)["running"], row(exited, running=2)["ready"]) == (0, 2)
+    leased = job(state=JobState.RUNNING, worker="w1", lease_until=NOW + 9)
+    assert list(told(leased, exited)) == ["lease_abandoned", "worker_stale"]
+
+
+def test_the_slots_of_a_stale_worker_do_not_make_reserved_jobs_run():
+    stale = worker(id="old", heartbeat_at=NOW - 3600)
+    assert row(stale, worker(meta={"reserved": {"money": 4}}), running=4)["running"] == 0
 
 
 def test_a_rate_is_named_unless_another_worker_has_none():

@@ -87,6 +87,7 @@ def test_a_real_celery_worker_appears_beside_ours_on_redis(redis_url, deploy, re
     jobs = {each["id"]: [job["id"] for job in each["jobs"]] for each in page["workers"]}
     assert (jobs, len(page["workers"])) == ({"ours@test": [], "real@test": [running]}, 2)
     assert "it has been running on real@test" in web.text(f"jobs/{running}")
+    web.until("overview", lambda page: page["totals"]["running"] == 1)
 
 
 @pytest.mark.parametrize("broker", ["no_lua", "files"])

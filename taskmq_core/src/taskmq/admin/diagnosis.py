@@ -15,6 +15,7 @@ from taskmq.states import TERMINAL, JobState
 from .applied_limits import AppliedLimit
 from .findings import Finding, format_duration
 from .limit_findings import cool_downs, held_by, next_at_rate, waits_for_eta
+from .process_liveness import has_exited_here
 from .steps import JobSteps, StepInfo
 from .worker_findings import ahead, has_not_started, no_worker, worker_names, worker_rates
 from .worker_states import LONGEST_DEFERRAL, describe_state, details_of, is_gone, state_of
@@ -232,6 +233,10 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
     started = "" if job.started_at is None else f" for {format_duration(now - job.started_at)}"
     if until > now and holder is not None and has_not_started(job, holder, now):
         findings += _reserved(job, holder)
+    elif until > now and holder is not None and has_exited_here(holder):
+        left = format_duration(until - now)
+        text = f"it is not running any more: its lease ends in {left}, or when a worker reclaims it"
+        findings.append(Finding("lease_abandoned", text))
     elif until > now:
         left = format_duration(until - now)
         text = f"it is running{started}: {job.worker} holds its lease for another {left}"

@@ -10,6 +10,7 @@ from msgspec.structs import asdict
 
 from taskmq.records import PausedQueue, QueueStats, WorkerRecord
 
+from .process_liveness import has_exited_here
 from .worker_states import WorkerDetails, WorkerState, describe_state, details_of, state_of
 
 __all__ = ["Fleet"]
@@ -31,6 +32,8 @@ class _Worker:
         """The most jobs of a queue that it can be running. Its list of jobs is up to two seconds
         old, so it is the limit only if some of the worker's jobs are known to wait."""
         listed, record = self.details.running_in(queue), self.record
+        if self.state == "stale" and has_exited_here(record):
+            return 0
         if queue not in record.queues:
             return listed
         if self.details.reserved:
@@ -127,8 +130,11 @@ class Fleet:
 
     def _started(self, stats: QueueStats) -> int:
         holders = [each for each in self._workers if each.details.registered]
-        if not stats.running or not any(stats.queue in each.record.queues for each in holders):
+        serving = [each for each in holders if stats.queue in each.record.queues]
+        if not stats.running or not serving:
             return stats.running
+        if any(each.state != "stale" for each in serving):  # they reclaim a stale worker's jobs
+            holders = [each for each in holders if each.state != "stale"]
         return min(stats.running, sum(each.most_running(stats.queue) for each in holders))
 
     def _state(self, stats: QueueStats, running: int | None) -> tuple[str, str]:
