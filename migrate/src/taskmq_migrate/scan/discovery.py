@@ -6,6 +6,7 @@ import fnmatch
 import os
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
 from pathlib import Path
 
 from taskmq_migrate.model import Kind
@@ -113,6 +114,16 @@ def _walked(folder: Path) -> Iterator[str]:
                 yield (here / name).relative_to(folder).as_posix()
 
 
+@cache
+def _shortest(words: frozenset[bytes]) -> list[bytes]:
+    """Without the words that contain another, which add nothing."""
+    kept: list[bytes] = []
+    for word in sorted(words, key=len):
+        if not any(map(word.__contains__, kept)):
+            kept.append(word)
+    return kept
+
+
 class Filter:
     """A fast check on a file's bytes, without parsing: whether any of the rules could apply."""
 
@@ -121,11 +132,7 @@ class Filter:
         for rule in rules:
             for kind in rule.kinds:
                 words.setdefault(kind, set()).update(each.encode() for each in rule.words)
-        # A word that contains another adds nothing.
-        self._words = {
-            kind: [each for each in found if not any(other in each for other in found - {each})]
-            for kind, found in words.items()
-        }
+        self._words = {kind: _shortest(frozenset(found)) for kind, found in words.items()}
 
     def wants(self, kind: Kind, raw: bytes) -> bool:
         return any(word in raw for word in self._words.get(kind, ()))
