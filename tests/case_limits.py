@@ -116,6 +116,36 @@ LIMITS = {
 }
 
 
+SAMPLED = (
+    # Parts whose faults are loud, and lose no task.
+    *("api/", "bench/", "differential/", "examples/", "install/", "inventory/", "migrate/"),
+    *("engine/cli/", "engine/integrations/", "engine/web/", "property/test_simulation_planted.py"),
+    *("shim/app/", "shim/canvas/", "shim/cli/", "shim/combinations/", "shim/contrib/"),
+    *("shim/control/", "shim/events/", "shim/integrations/", "shim/native/", "shim/pools/"),
+    *("shim/releases/", "shim/worker/", "shim/broker/test_dashboard_"),
+    *("shim/redis_wire/test_footprint.py", "shim/redis_wire/test_url_options.py"),
+)
+"""CI runs one in `SAMPLE_EVERY` of the system tests in each file whose path starts like this."""
+SAMPLE_EVERY = 4
+NOT_SAMPLED = (
+    # They guard tasks or access.
+    "engine/integrations/django/test_atomic.py",
+    "engine/integrations/django/test_steps.py",
+    "engine/web/test_http.py",
+    "examples/test_interruptions.py",
+    "examples/test_readmes.py",
+    "examples/test_repeated_kills.py",
+    "inventory/test_acknowledgement_settings.py",
+    "inventory/test_retry_on_worker_lost.py",
+    "shim/pools/test_prefork_supervision.py",
+    "shim/worker/test_stop.py",
+)
+
+
+def is_sampled(file):
+    return file.startswith(SAMPLED) and file not in NOT_SAMPLED
+
+
 def limit_of(file, test):
     """``None`` if there is none. ``file`` is relative to this folder."""
     limit = LIMITS.get(file)

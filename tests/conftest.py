@@ -24,7 +24,7 @@ from typing import NoReturn
 
 import hypothesis
 import pytest
-from tests.case_limits import limit_of
+from tests.case_limits import SAMPLE_EVERY, is_sampled, limit_of
 from tests.loggers import loggers_kept
 from tests.real_celery import CELERY_5_7, NoCelery, celery_folder
 from tests.services import MissingProgram, find_program
@@ -129,6 +129,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("every_environment")
     if limit := limit_of(name_of_file(item.path), item.name.partition("[")[0]):
         item.add_marker(pytest.mark.at_most(limit))
+    if is_sampled(name_of_file(item.path)):
+        item.add_marker(pytest.mark.sample(SAMPLE_EVERY))
     is_quick = folder in QUICK_FOLDERS or item.get_closest_marker("unit")
     if not (is_quick and may_have_quick_tests(item.path)) or item.get_closest_marker("slow"):
         item.add_marker("system")

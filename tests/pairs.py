@@ -20,7 +20,11 @@ a test keeps them all.
     @pytest.mark.at_most(2)
 
 Of the cases that are left after all this, two stay: those whose values the file has used least.
-`tests/conftest.py` sets this marker from `tests/case_limits.py`.
+
+    @pytest.mark.sample(4)
+
+Of a file's system tests that are still left, every fourth stays.
+`tests/conftest.py` sets these two markers from `tests/case_limits.py`.
 """
 
 import zlib
@@ -174,6 +178,18 @@ def _keep_at_most(items):
             item.add_marker("extended")
 
 
+def _keep_samples(items):
+    """A file's first system test stays, and then every n-th."""
+    counts = Counter()
+    for item in items:
+        marker = item.get_closest_marker("sample")
+        is_in_ci = not (item.get_closest_marker("extended") or _may_not_run(item))
+        if marker and is_in_ci and item.get_closest_marker("system"):
+            if counts[item.path] % marker.args[0]:
+                item.add_marker("extended")
+            counts[item.path] += 1
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m and -k select
 def pytest_collection_modifyitems(items):
     for item in items:
@@ -184,3 +200,4 @@ def pytest_collection_modifyitems(items):
         _keep(cases, cover(list(cases), _start(cases)))
     _keep_one_environment(items)
     _keep_at_most(items)
+    _keep_samples(items)

@@ -64,7 +64,7 @@ PYTEST = ["-m", "pytest", "-q", "-p", "tests.pairs", "-p", "tests.durations", "-
 def project(launcher):
     launcher.environment.update(PYTHONPATH=TOP, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", TEST_COSTS="")
     markers = ("pairs", "rotate", "extended", "extended_cases", "system", "every_environment")
-    markers += ("at_most",)
+    markers += ("at_most", "sample")
     launcher.write("\n  ".join(["[pytest]\nmarkers =", *markers]), "pytest.ini")
     launcher.write((TOP / "tools/costs.py").read_text(), "tools/costs.py")
     return launcher
@@ -136,6 +136,13 @@ def test_a_limit_keeps_cases_that_differ(project):
     stores, faults = zip(*(each.partition("[")[2].split("-") for each in in_ci), strict=True)
     assert len(in_ci) == len(set(stores)) == len(set(faults)) == 3
     assert all("without_environments" in each for each in (first, second))
+
+
+def test_a_sample_keeps_every_nth_case(project):
+    project.write(SYSTEM.format(marks="pytest.mark.system, pytest.mark.sample(1)"), "test_all.py")
+    project.write(SYSTEM.format(marks="pytest.mark.system, pytest.mark.sample(2)"), "test_half.py")
+    kept = [collected(project, "-m", "not extended", f"test_{x}.py") for x in ("all", "half")]
+    assert len(kept[1]) == (len(kept[0]) + 1) // 2 < len(kept[0])
 
 
 def test_each_limit_names_a_test_that_exists():
