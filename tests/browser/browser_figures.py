@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 from playwright.sync_api import expect
+from tests.real_celery import CELERY_5_6, celery_folder
 from tests.shim.conftest import Program
 
 from celery import Celery
@@ -37,8 +38,8 @@ class Shop:
     def __init__(self, app, program):
         self.app, self.program = app, program
 
-    def start(self, name="new@shop", **environment):
-        options = "--without-mingle", "--without-gossip", "-P", "threads", "-c", "3", "-E"
+    def start(self, name="new@shop", pool="threads", **environment):
+        options = "--without-mingle", "--without-gossip", "-P", pool, "-c", "3", "-E"
         return self.program.ready_worker(*options, "-n", name, **environment)
 
     def send(self, task, count=1):
@@ -89,9 +90,9 @@ def test_failures_are_counted_while_dead_letters_are_deleted(make_shop, visit, b
 
 
 @pytest.mark.parametrize("broker", ["redis", "rabbitmq"])
-def test_real_celery_workers_are_counted_once_beside_ours(make_shop, visit, real_celery, broker):
+def test_real_celery_workers_are_counted_once_beside_ours(make_shop, visit, broker):
     shop = make_shop(broker)
-    shop.start("old@shop", PYTHONPATH=str(real_celery))
+    shop.start("old@shop", "prefork", PYTHONPATH=str(celery_folder(CELERY_5_6)))
     page = visit(shop.app)
     expect(tile(page, "Workers")).to_have_text("1")
     expect(failure_rate(page)).to_have_text("0")
@@ -100,7 +101,7 @@ def test_real_celery_workers_are_counted_once_beside_ours(make_shop, visit, real
     expect(tile(page, "Running")).to_have_text("2")
     expect(failure_rate(page)).to_have_text(ABOVE_ZERO)
 
-    shop.start()
+    shop.start(pool="prefork")
     shop.send("charge", 20)
     page.goto("tasks")
     expect(row(page, "shop.charge").first.get_by_role("cell").nth(1)).to_have_text("25")

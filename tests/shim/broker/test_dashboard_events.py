@@ -60,6 +60,18 @@ def test_workers_jobs_failures_and_history_are_shown(rabbit, start_worker, watch
     web.until("workers", lambda page: not page["workers"])
 
 
+@pytest.mark.extended
+def test_a_queue_behind_a_rate_limit_is_limited(rabbit, start_worker, watch):
+    rabbit.configure(code='@app.task(name="mail", rate_limit="1/h")\ndef mail(): pass')
+    start_worker(rabbit)
+    web = watch(rabbit)
+    web.wait_for_events()
+    web.until("queues", lambda page: page["queues"][0]["state"] == "active")
+    for _ in range(3):
+        rabbit.app.send_task("mail", ignore_result=True)
+    web.until("queues", lambda page: page["queues"][0]["state"] == "limited")
+
+
 @pytest.mark.extended_cases("real")
 def test_a_read_only_dashboard_leaves_events_off_and_says_so(rabbit, start_worker, watch):
     start_worker(rabbit)

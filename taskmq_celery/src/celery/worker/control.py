@@ -219,7 +219,7 @@ class _EmptyInspection:
     def active(self) -> list[Any]:
         return []
 
-    reserved = scheduled = active
+    reserved = scheduled = throttled_queues = active
 
     def scheduled_among(self, ids: Sequence[str]) -> list[Any]:
         return []
@@ -290,9 +290,11 @@ def conf(state: Any, with_defaults: bool = False, **_: Any) -> dict[str, Any]:
 
 
 @inspect_command()
-def stats(state: Any, **_: Any) -> dict[str, Any]:
+def stats(state: Any, taskmq: bool = False, **_: Any) -> dict[str, Any]:
     """Statistics of the process, its pool and its broker."""
     details: dict[str, Any] = state.consumer.controller.stats()
+    if taskmq:  # The dashboard asks for more. Real Celery ignores the argument.
+        return {**details, "taskmq_throttled": _inspection(state).throttled_queues()}
     return details
 
 

@@ -24,6 +24,7 @@ REPORTED = (
     "concurrency",
     "queues",
     "tasks",
+    "throttled",
     "running",
     "processed",
     "heartbeat_interval",
@@ -46,6 +47,7 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
     concurrency: int | None = None
     queues: tuple[str, ...] | None = None
     tasks: dict[str, str] | None = None
+    throttled: tuple[str, ...] = ()
     running: int | None = None
     processed: int | None = None
     started_at: float | None = None
@@ -116,7 +118,7 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
             "has_heartbeats": self.has_heartbeats,
             "unknown": [name for name, value in known.items() if value is None],
             "jobs": msgspec.to_builtins([_placed(each) for each in jobs[:MAX_LISTED_JOBS]]),
-            "throttled": sorted(throttled),
+            "throttled": sorted({*self.throttled, *throttled}),
             "task_rates": {task: rate for task, rate in (self.tasks or {}).items() if rate},
         }
         return WorkerRecord(

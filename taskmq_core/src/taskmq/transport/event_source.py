@@ -86,6 +86,8 @@ class WorkerEvent(msgspec.Struct, frozen=True, kw_only=True):
     queues: tuple[str, ...] | None = None
     tasks: dict[str, str] | None = None
     """Its tasks by name, each with its rate limit or an empty string."""
+    throttled: tuple[str, ...] | None = None
+    """The queues with jobs that wait for those limits. Real Celery does not report them."""
     running: int | None = None
     processed: int | None = None
     jobs: tuple[JobEvent, ...] | None = None

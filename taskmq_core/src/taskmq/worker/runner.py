@@ -281,6 +281,10 @@ class Worker:
             return Health(live=True, ready=False, status="not running")
         return session.health(to_seconds("stuck_after", stuck_after))
 
+    def _throttled_queues(self) -> list[str]:
+        session = self._session
+        return [] if session is None else session.throttled_queues()
+
     def _stall(self, after: float) -> str:
         """Describe a loop that has not moved for ``after`` seconds; empty if it runs."""
         session = self._session

@@ -445,6 +445,10 @@ class Session:
         """The running jobs."""
         return list(self._runner.running.values())
 
+    def throttled_queues(self) -> list[str]:
+        """The queues with jobs that wait for a rate limit of this worker."""
+        return self._parts.throttle.waiting_queues()
+
     def health(self, stuck_after: float) -> Health:
         """See `Worker.health`."""
         stuck = self.loop.stall_detector.stuck(stuck_after) or self._blocked(stuck_after)

@@ -63,6 +63,10 @@ class Inspection:
         """Describe a worker loop that has not moved for ``after`` seconds; empty if it runs."""
         return self._worker._stall(after)
 
+    def throttled_queues(self) -> list[str]:
+        """The queues with tasks that wait for a ``rate_limit``."""
+        return self._worker._throttled_queues()
+
     def catch_up(self) -> None:
         """Let the worker take the tasks that were sent before a question about them."""
         self._worker._catch_up(CATCH_UP_TIMEOUT)

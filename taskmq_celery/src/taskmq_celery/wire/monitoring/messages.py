@@ -97,8 +97,8 @@ def _report(command: object, worker: str, result: object) -> WorkerEvent:
         jobs = tuple(_started(worker, each) for each in requests[:MAX_RUNNING])
         return WorkerEvent(worker=worker, jobs=jobs, running=len(requests))
     if command == "active_queues" and isinstance(result, list):
-        names = (_name(_mapping(each).get("name")) for each in result[:MAX_QUEUES])
-        return WorkerEvent(worker=worker, queues=tuple(filter(None, names)))
+        names = [_mapping(each).get("name") for each in result[:MAX_QUEUES]]
+        return WorkerEvent(worker=worker, queues=_queues(names))
     if command == "registered" and isinstance(result, list):
         return WorkerEvent(worker=worker, tasks=dict(map(_task_and_rate, result[:MAX_TASKS])))
     if command == "stats" and "pool" in fields:
@@ -111,11 +111,16 @@ def _report(command: object, worker: str, result: object) -> WorkerEvent:
             uptime=_number(fields.get("uptime")),
             pool=module.rpartition(".")[2] or None,
             concurrency=size or _count(pool.get("max-concurrency")),
+            throttled=_queues(fields.get("taskmq_throttled")),
             processed=sum(_count(each) or 0 for each in totals),
         )
     return WorkerEvent(
         worker=worker, sends_job_events=command == "enable_events" and "ok" in fields
     )
+
+
+def _queues(names: object) -> tuple[str, ...] | None:
+    return tuple(filter(None, map(_name, names[:MAX_QUEUES]))) if isinstance(names, list) else None
 
 
 def _task_and_rate(entry: object) -> tuple[str, str]:

@@ -30,7 +30,7 @@ AMQP_HEARTBEAT = 10
 REPLY_TTL = 10.0
 REPORTS: dict[str, dict[str, Any]] = {
     "active_queues": {},
-    "stats": {},
+    "stats": {"taskmq": True},
     "active": {"safe": True},
     "registered": {"taskinfoitems": ["rate_limit"]},
 }

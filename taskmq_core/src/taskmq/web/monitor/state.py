@@ -154,7 +154,8 @@ class ClusterState:
         return [each.report(now, running.get(each.id, ()), throttled[each.id]) for each in workers]
 
     def _throttled(self, workers: Sequence[ObservedWorker], now: float) -> dict[str, set[str]]:
-        """By worker, the queues of the due jobs that it has received and has a rate limit for."""
+        """By worker, the queues of the due jobs that it has received and has a rate limit for.
+        That is all that real Celery tells."""
         limited = {(w.id, task) for w in workers for task, rate in (w.tasks or {}).items() if rate}
         found: dict[str, set[str]] = {worker.id: set() for worker in workers}
         for job in self.records() if limited else ():

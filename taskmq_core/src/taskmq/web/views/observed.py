@@ -50,8 +50,12 @@ def findings_of(
         ),
     }
     if not from_backend:
-        is_received = job.state in (JobState.QUEUED, JobState.RETRYING) and job.visible_at <= now
-        holders = [each for each in workers if each.id == job.worker and is_received]
+        is_due = job.state in (JobState.QUEUED, JobState.RETRYING) and job.visible_at <= now
+        holders = [
+            each
+            for each in (workers if is_due else ())
+            if (each.id == job.worker if job.worker else job.queue in each.queues)
+        ]
         return [Finding(job.state.value.lower(), texts[job.state]), *worker_rates(job, holders)]
     known = texts[job.state] if job.finished_at else "it has started, and no end is recorded"
     return [Finding(job.state.value.lower(), known), Finding("backend", ONLY_IN_BACKEND)]
