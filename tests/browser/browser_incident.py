@@ -199,6 +199,8 @@ def test_every_button_is_on_the_screen(app, visit, crowded_pages, width):
         )
         overflow = page.evaluate("document.documentElement.scrollWidth - innerWidth")
         assert (path, hidden, overflow) == (path, [], 0)
+    page.goto("queues")
+    assert page.locator(".scroll").evaluate("table => table.scrollWidth - table.clientWidth") == 0
 
 
 @pytest.fixture
