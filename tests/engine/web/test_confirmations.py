@@ -142,3 +142,6 @@ def test_commands_take_the_jobs_that_they_have_counted(app, url, monkeypatch, ca
     assert main(["revoke", "--queue", "email", "--transport", url]) == 0
     assert "skips 1 dependent job, by queue: default (1)" in capsys.readouterr().err
     assert later[-1].state is JobState.QUEUED
+
+    assert main(["purge", "--queue", "email", "--transport", url]) == 0
+    assert re.findall(r"Delete (\d) waiting|has grown", capsys.readouterr().err) == ["1", "", "2"]

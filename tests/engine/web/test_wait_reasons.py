@@ -126,3 +126,4 @@ def test_a_job_behind_a_blocked_key(make_site, stack, has_worker):
         site.start(stack)
     site.queue(state="held" if has_worker else "no_worker", running=0, held=1)
     site.assert_reason(blocked, f"it waits for job {dead.id}")
+    assert f"job {dead.id} is a dead letter" in site.command("inspect", blocked.id)

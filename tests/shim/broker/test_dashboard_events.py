@@ -87,6 +87,17 @@ def test_a_read_only_dashboard_leaves_events_off_and_says_so(rabbit, start_worke
     ]
 
 
+def test_a_message_waits_for_a_busy_real_celery_worker(redis_url, deploy, real_celery, watch):
+    site = deploy(redis_url)
+    options = "--without-mingle", "--without-gossip", "-c", "1", "--prefetch-multiplier", "1"
+    site.program.ready_worker(*options, "-n", "real@test", PYTHONPATH=str(real_celery))
+    last = [site.send("block", "b") for _ in range(4)][-1]
+    site.notes(1)
+    watch(site).until(f"jobs/{last}", lambda page: page["findings"][0]["code"] == "workers_busy")
+    command = site.program.run_python("-m", "taskmq", "inspect", last, "--app", "proj:app")
+    assert "all 1 slots that serve its queue are busy" in command.stdout
+
+
 def test_a_real_celery_worker_appears_beside_ours_on_redis(redis_url, deploy, real_celery, watch):
     site = deploy(redis_url)
     quiet = "--without-mingle", "--without-gossip", "-c", "1"

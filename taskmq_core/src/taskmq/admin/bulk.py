@@ -53,7 +53,7 @@ def by_task(jobs: Iterable[JobRecord]) -> str:
 
 def effect_of_ending(store: Transport, ids: Collection[str]) -> str:
     """Names the other jobs that are skipped if these are revoked or deleted; empty for none."""
-    if not (ids and keeps_jobs(store)):
+    if not (ids and _has_waiting_jobs(store)):
         return ""
     wanted = JobFilter(states=(JobState.WAITING,), with_results=False)
     waiting = list(islice(all_pages(store, wanted), MAX_WAITING))
@@ -67,7 +67,7 @@ def effect_of_ending(store: Transport, ids: Collection[str]) -> str:
 
 def effect_of_purge(store: Transport, queue: str) -> str:
     """`effect_of_ending` for the jobs that a purge deletes."""
-    if not (keeps_jobs(store) and any(each.waiting for each in store.stats())):
+    if not _has_waiting_jobs(store):
         return ""
     wanted = replace(WITHOUT_VALUES, queue=queue, states=(JobState.QUEUED, JobState.RETRYING))
     ids = [job.id for job in islice(all_pages(store, wanted), MAX_WAITING)]
@@ -78,6 +78,10 @@ def effect_of_deleting(letters: Iterable[JobRecord]) -> str:
     """Says which workflows lose a dead letter; empty for none."""
     count = len({letter.workflow for letter in letters if letter.workflow})
     return f"{counted(count, 'workflow')} can then no longer be retried." if count else ""
+
+
+def _has_waiting_jobs(store: Transport) -> bool:
+    return keeps_jobs(store) and any(each.waiting for each in store.stats())
 
 
 def _dependents(store: Transport, waiting: Sequence[JobRecord], ended: set[str]) -> list[JobRecord]:

@@ -172,7 +172,9 @@ def _wait(job: JobRecord, step: StepInfo, now: float) -> Finding:
         return Finding("awaits_children", f"it waits for {children} in step {step.name!r}")
     text = f"it waits for the signal {' or '.join(map(repr, step.signals))}"
     text += f" for another {left}" if left else ", without a timeout"
-    command = f"taskmq signal {job.id} {shlex.quote(step.signals[0])}"
+    if step.wait_id is None:
+        return Finding("awaits_signal", f"its signal for {step.name!r} has arrived")
+    command = f"taskmq signal {job.id} {shlex.quote(step.signals[0])} --wait {step.wait_id}"
     return Finding("awaits_signal", f"{text}; to send it: {command}")
 
 

@@ -242,6 +242,8 @@ def situation_of(
     """Read what `diagnose` needs. ``queues`` are depths that the caller has read already.
     ``mask`` hides the secrets in the job's limits."""
     ids = dependencies_of(job) if job is not None and job.state is JobState.WAITING else []
+    if job is not None and job.held is not None and job.held.waits_for is not None:
+        ids = [job.held.waits_for]
     steps = JobSteps([], []) if job is None else steps_of(store, job.id, now)
     if job is not None and job.has_suspended:
         ids = [child for step in steps.waiting for child in step.children][:MAX_CHILDREN]

@@ -6,6 +6,7 @@ import argparse
 import math
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 
 from taskmq import App, UnknownJob
 from taskmq.admin.blockers import blocked_by_letters
@@ -16,6 +17,7 @@ from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
 from taskmq.admin.masking.redaction import load_hook
 from taskmq.admin.operator_ports import ONLY_IN_BACKEND, backend_record_of
+from taskmq.admin.remote_workers import with_replying_workers
 from taskmq.admin.step_display import shown_steps
 from taskmq.base.name_advice import advice
 from taskmq.base.text import counted
@@ -44,6 +46,9 @@ def inspect(arguments: argparse.Namespace) -> int:
         redaction = redaction_of(app, job)
         readable = redaction.with_errors()
         situation = situation_of(app.transport, job, now, mask=redaction.limit)
+        if job.state is JobState.QUEUED and not (job.worker or arguments.transport):
+            workers = with_replying_workers(app.transport, situation.workers, now)
+            situation = replace(situation, workers=workers or situation.workers)
     findings = diagnose(readable, situation)
     blocked = blocked_by_letters(app.transport, [job] if job else [], situation.now)
     findings += map(blocking, blocked.values())
@@ -103,15 +108,32 @@ def purge(arguments: argparse.Namespace) -> int:
     if arguments.queue is None:
         raise CommandFailed("pass --queue to delete waiting jobs, or --finished", Exit.USAGE)
     app = open_store(arguments)
-    (depth, *_) = [*app.transport.stats([arguments.queue]), QueueStats(queue=arguments.queue)]
-    waiting = counted(depth.ready + depth.delayed + depth.held, "waiting job")
-    suspended = f"{depth.suspended:,} of them are suspended in a step." if depth.suspended else ""
-    effect = effect_of_purge(app.transport, arguments.queue)
-    confirm(arguments, f"Delete {waiting} of queue {arguments.queue!r}?", facts=[suspended, effect])
+    count, effect = _confirm_purge(arguments, app), effect_of_purge(app.transport, arguments.queue)
+    if not arguments.yes and _depth(app, arguments.queue)[0] > count:
+        sys.stderr.write("The queue has grown. A purge also deletes jobs that arrive meanwhile.\n")
+        _confirm_purge(arguments, app)
     Printer().line(f"{counted(app.transport.purge(arguments.queue), 'job')} deleted")
-    if effect and arguments.yes:
+    if effect:
         Printer().line(effect)
     return Exit.OK
+
+
+def _depth(app: App, queue: str) -> tuple[int, int]:
+    """The jobs that a purge deletes, and the suspended ones among them."""
+    (depth, *_) = [*app.transport.stats([queue]), QueueStats(queue=queue)]
+    return depth.ready + depth.delayed + depth.held, depth.suspended
+
+
+def _confirm_purge(arguments: argparse.Namespace, app: App) -> int:
+    """Returns the count that the question has named."""
+    count, suspended = _depth(app, arguments.queue)
+    facts = [
+        f"{counted(suspended, 'suspended job')} will be deleted too." if suspended else "",
+        "" if arguments.yes else effect_of_purge(app.transport, arguments.queue),
+    ]
+    question = f"Delete {counted(count, 'waiting job')} of queue {arguments.queue!r}?"
+    confirm(arguments, question, facts=facts)
+    return count
 
 
 def _purge_finished(arguments: argparse.Namespace) -> int:

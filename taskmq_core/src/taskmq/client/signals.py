@@ -71,7 +71,7 @@ def send_signal(
     data = records.encode(signal)
     checkpoints_of(runtime.job_store)  # refuses a store without steps
     job = latest_job(runtime.job_store, job_id)
-    if job is not None and job.started_at is not None and job.state not in TERMINAL:
+    if job is not None and job.state not in TERMINAL:
         with suppress(DecryptionError):
             known = records.read(runtime.job_store, job.id)
             if key is None or document not in known.signals:

@@ -87,7 +87,7 @@ def all_matches(context: Context, fields: Fields, applies: Accept) -> Matches:
         if page.cursor is None:
             break
         cursor = page.cursor
-    if not found and (task := fields.text("task").strip()):
+    if not found and "seen" not in fields.values and (task := fields.text("task").strip()):
         similar = sorted({job.task for job in page_of_jobs(context, fields, BATCH).jobs} - {task})
         if similar:
             raise ConfigError(

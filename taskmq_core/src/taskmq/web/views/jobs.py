@@ -85,10 +85,12 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
     if is_stored:
         queues = context.sampler.snapshot().queues
         situation = situation_of(store, shown, now, queues, redaction.limit)
+        situation = replace(situation, workers=context.sampler.workers(situation.workers))
         findings = diagnose(shown, situation)
     else:
         situation = Situation(now)
-        findings = findings_of(shown, now, from_backend=result.source == "backend")
+        workers = context.sampler.workers(())
+        findings = findings_of(shown, now, workers, from_backend=result.source == "backend")
     (row,) = rows_of(context, [found])
     behind = store.get(row["blocks"].ids) if row["blocks"] and row["blocks"].ids else []
     if row["blocks"]:
