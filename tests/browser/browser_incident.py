@@ -258,4 +258,4 @@ def test_a_celery_app_on_rabbitmq(rabbitmq_url, tmp_path, visit):
         expect(page.locator("td.wide a")).to_have_text(re.compile("just now|ago"))
         page.goto("queues")
         press(page, "Empty", "Deleted 1 job from queue spare", row="spare")
-        assert "delete the 1 job in queue spare" in asked[-1]
+        assert "It has 1 job now.\nIt can only be emptied as a whole" in asked[-1]

@@ -660,7 +660,7 @@ def test_revoked_lists_jobs_with_author_and_time(run: Run) -> None:
     [
         ([], "name the jobs, or pass --task, --queue, --key or --workflow"),
         (["J1", "--task", "t"], "name the jobs, or pass --task"),
-        (["--task", "t"], "revoking jobs cannot be undone: pass --yes"),
+        (["--task", "tasks.add"], "revoking jobs cannot be undone: pass --yes"),
     ],
 )
 def test_revoke_refuses_ambiguous_arguments(

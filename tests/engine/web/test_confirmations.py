@@ -144,4 +144,46 @@ def test_commands_take_the_jobs_that_they_have_counted(app, url, monkeypatch, ca
     assert later[-1].state is JobState.QUEUED
 
     assert main(["purge", "--queue", "email", "--transport", url]) == 0
-    assert re.findall(r"Delete (\d) waiting|has grown", capsys.readouterr().err) == ["1", "", "2"]
+    assert "Delete 1 waiting job" in capsys.readouterr().err
+    assert [job.state for job in later[-2:]] == [JobState.REVOKED, JobState.QUEUED]
+
+
+@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+def test_a_command_refuses_a_mistyped_name_but_not_an_empty_selection(app, url, capsys):
+    fail(app), app.tasks["shop.mail"].delay()
+    for command in ("dlq replay --all", "dlq purge --yes", "revoke --yes"):
+        assert main([*command.split(), "--task", "sync_order", "--transport", url]) == 2
+        assert "did you mean 'shop.sync_order'" in capsys.readouterr().err
+    assert main(["purge", "--yes", "--queue", "emial", "--transport", url]) == 2
+    assert main(["dlq", "replay", "--all", "--task", "shop.mail", "--transport", url]) == 0
+
+
+def test_two_pages_run_a_job_again_once(app, dashboard):
+    job = app.tasks["shop.mail"].delay()
+    job.revoke()
+    for client in (dashboard(app), dashboard(app)):
+        fields = form_of(client, f"/jobs/{job.id}", "jobs/run-again")
+        del fields["preview"]
+        page = client.post("/actions/jobs/run-again", data=fields).text
+    assert ("was run again in the last" in page, app.queue_length("email")) == (True, 1)
+    answer = act(client, "matches/revoke", state="REVOKED", preview=True)
+    assert "no selected job is unfinished" in answer["message"]
+
+
+def test_a_stale_page_does_not_overwrite_the_edit_of_a_parked_job(app, dashboard):
+    client, job = dashboard(app), app.call("not.deployed", amount=1).submit()
+    fail(app, count=0)
+    fields = form_of(client, f"/jobs/{job.id}", "dead-letters/edit")
+    app.dead_letters.replay(job.id, kwargs={"amount": 3})
+    fail(app, count=0)
+    page = client.post("/actions/dead-letters/edit", data={**fields, "kwargs": '{"amount": 9}'})
+    assert ("out of date" in page.text, b'"amount":3' in job.record.envelope) == (True, True)
+
+
+def test_a_deletion_names_the_held_jobs_that_it_releases(app, dashboard):
+    options = {"concurrency_key": "{account}", "ordered": True, "hold_on_dead_letter": True}
+    book = app.task(name="book", **options)(lambda account: 1 / 0)
+    book.delay(1), book.delay(1)
+    fail(app, count=0)
+    question = act(dashboard(app), "dead-letters/delete", task="book", preview=True)
+    assert "1 held job of their ordered keys will then run" in question["message"]

@@ -59,6 +59,15 @@ def test_a_large_workflow_takes_one_row(app, dashboard, monkeypatch):
     assert names == ["large", "fine", "late", "broken"]
 
 
+def test_a_workflow_whose_dead_letter_was_deleted_is_not_called_revoked(app):
+    flow = Workflow("import")
+    flow.add(app.tasks["invert"], flow.add(app.tasks["invert"], 0))
+    run = flow.submit()
+    work(app)
+    app.dead_letters.purge()
+    assert [run.status().state, Workflows(app).all()[0][1]] == ["UNKNOWN", "UNKNOWN"]
+
+
 def test_small_workflows_behind_a_large_one_are_paged(app, dashboard):
     names = [submit(app, f"small {number}", [1]).plan.name for number in range(120)]
     submit(app, "large", [1] * 300)

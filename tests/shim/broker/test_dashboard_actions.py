@@ -59,6 +59,24 @@ def test_a_queue_is_emptied(site, watch):
     assert sorted(site.notes(2)) == ["kept", "last"]
 
 
+def test_empty_on_redis_spares_the_messages_that_came_after_its_question(deploy, redis_url, watch):
+    site = deploy(redis_url)
+    web = watch(site)
+
+    def ask():
+        for number in range(3):
+            site.send("note", number)
+        return web.act("queues/purge", queue="celery", preview=True)["confirm"]
+
+    assert "Deleted 3 jobs" in web.act("queues/purge", queue="celery", **ask())["message"]
+    seen = ask()
+    site.send("note", "later")
+    assert web.act("queues/purge", queue="celery", **seen)["count"] == 3
+    site.worker()
+    site.send("note", "last")
+    assert sorted(site.notes(2)) == ["last", "later"]
+
+
 @pytest.mark.extended_cases("real")
 def test_every_success_on_redis_is_listed_once_with_its_arguments(
     deploy, redis_url, start_worker, watch

@@ -18,29 +18,33 @@ from taskmq.transport import Transport, keeps_jobs
 from taskmq.transport.job_states import PAGE, WITHOUT_VALUES, all_pages
 from taskmq.transport.revival import unmet
 
+from .blockers import blocked_by_letters
 from .jobs import dependencies_of
 
 __all__ = [
     "FINGERPRINT",
+    "MAX_LISTED",
     "by_task",
     "effect_of_deleting",
     "effect_of_ending",
     "effect_of_purge",
     "fingerprint",
+    "unstarted_ids",
 ]
 
 FINGERPRINT = 12
 """Characters of a `fingerprint`."""
 MAX_NAMES = 5
-MAX_WAITING = 100_000
-"""Waiting jobs that are searched for dependents."""
+MAX_LISTED = 100_000
+"""Jobs that are read for one question."""
 UNCOUNTED = "This also skips any jobs that depend on them."
 
 
 def fingerprint(job: JobRecord) -> str:
     """Identifies a job as it was shown. A dead letter that was replayed and has failed again gets
-    another."""
-    text = f"{job.id} {job.finished_at if job.dead_reason else ''}"
+    another, and so does a parked job that was edited."""
+    version = job.finished_at if job.dead_reason else job.parked_reason and job.attempt
+    text = f"{job.id} {version}"
     digest = hashlib.blake2b(text.encode(errors="replace"), digest_size=FINGERPRINT // 2)
     return digest.hexdigest()
 
@@ -56,28 +60,38 @@ def effect_of_ending(store: Transport, ids: Collection[str]) -> str:
     if not (ids and _has_waiting_jobs(store)):
         return ""
     wanted = JobFilter(states=(JobState.WAITING,), with_results=False)
-    waiting = list(islice(all_pages(store, wanted), MAX_WAITING))
+    waiting = list(islice(all_pages(store, wanted), MAX_LISTED))
     skipped = _dependents(store, waiting, set(ids))
-    is_complete = len(waiting) < MAX_WAITING
+    is_complete = len(waiting) < MAX_LISTED
     if not skipped:
         return "" if is_complete else UNCOUNTED
     count = f"{'' if is_complete else 'at least '}{counted(len(skipped), 'dependent job')}"
     return f"This also skips {count}, by queue: {_tally(job.queue for job in skipped)}."
 
 
+def unstarted_ids(store: Transport, queue: str) -> list[str]:
+    """The jobs that a purge would delete, up to one more than `MAX_LISTED`."""
+    wanted = replace(WITHOUT_VALUES, queue=queue, states=(JobState.QUEUED, JobState.RETRYING))
+    return [job.id for job in islice(all_pages(store, wanted), MAX_LISTED + 1)]
+
+
 def effect_of_purge(store: Transport, queue: str) -> str:
     """`effect_of_ending` for the jobs that a purge deletes."""
     if not _has_waiting_jobs(store):
         return ""
-    wanted = replace(WITHOUT_VALUES, queue=queue, states=(JobState.QUEUED, JobState.RETRYING))
-    ids = [job.id for job in islice(all_pages(store, wanted), MAX_WAITING)]
-    return effect_of_ending(store, ids) if len(ids) < MAX_WAITING else UNCOUNTED
+    ids = unstarted_ids(store, queue)
+    return effect_of_ending(store, ids) if len(ids) < MAX_LISTED else UNCOUNTED
 
 
-def effect_of_deleting(letters: Iterable[JobRecord]) -> str:
-    """Says which workflows lose a dead letter; empty for none."""
-    count = len({letter.workflow for letter in letters if letter.workflow})
-    return f"{counted(count, 'workflow')} can then no longer be retried." if count else ""
+def effect_of_deleting(store: Transport, letters: Sequence[JobRecord], now: float) -> str:
+    """Counts the workflows that lose a dead letter, and the held jobs that are released."""
+    workflows = len({letter.workflow for letter in letters if letter.workflow})
+    held = sum(each.count for each in blocked_by_letters(store, letters, now).values())
+    effects = (
+        workflows and f"{counted(workflows, 'workflow')} can then no longer be retried.",
+        held and f"At least {counted(held, 'held job')} of their ordered keys will then run.",
+    )
+    return " ".join(effect for effect in effects if effect)
 
 
 def _has_waiting_jobs(store: Transport) -> bool:

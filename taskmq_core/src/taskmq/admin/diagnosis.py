@@ -118,6 +118,8 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
         findings += _parked(job, situation)
     elif job.visible_at > now and job.has_suspended and situation.steps.waiting:
         findings += _suspended(job, situation)
+    elif job.visible_at > now and job.has_suspended and situation.steps.are_hidden:
+        findings.append(Finding("suspended", "it waits in a step, which is encrypted"))
     elif job.visible_at > now and (not cooling or job.state is JobState.RETRYING):
         findings += _not_due(job, situation)
     # Real Celery cannot take a job that a taskmq worker has stored.

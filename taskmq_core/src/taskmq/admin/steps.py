@@ -29,7 +29,8 @@ __all__ = [
 ]
 
 RUN_NOW = records.outcome_name("run-now")
-State = Literal["done", "waiting", "timed out", "cancelled", "in progress"]
+HIDDEN = "(encrypted)"
+State = Literal["done", "waiting", "timed out", "cancelled", "in progress", "unknown"]
 
 
 class StepInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,6 +59,11 @@ class JobSteps(msgspec.Struct, frozen=True):
     pending_signals: list[str]
 
     @property
+    def are_hidden(self) -> bool:
+        """Whether they are encrypted with a key that this process lacks."""
+        return any(step.state == "unknown" for step in self.steps)
+
+    @property
     def waiting(self) -> list[StepInfo]:
         """The sleeps, waits and runs that have not ended."""
         return [step for step in self.steps if step.state == "waiting"]
@@ -72,7 +78,7 @@ def steps_of(store: Transport, job_id: str, now: float) -> JobSteps:
         known = records.read(store, job_id)
     except DecryptionError:
         value = Payload(ENCRYPTED, b"")
-        hidden = Step(kind="step", name="(encrypted)", number=0, at=now, is_done=True, value=value)
+        hidden = Step(kind="step", name=HIDDEN, number=0, at=now, is_done=True, value=value)
         known = Records(steps={hidden.name: hidden})
     steps = sorted(known.steps.values(), key=lambda step: step.number)
     pending = [each.name for each in known.unconsumed_signals().values() if not each.is_refused]
@@ -167,6 +173,8 @@ def _info(known: Records, step: Step, now: float, unanswered: set[str]) -> StepI
 
 
 def _state(known: Records, step: Step, now: float) -> State:
+    if step.name == HIDDEN and step.value is not None and step.value.codec == ENCRYPTED:
+        return "unknown"
     if step.is_done:
         return "timed out" if step.kind == "wait" and step.signal is None else "done"
     if step.is_cancelled:

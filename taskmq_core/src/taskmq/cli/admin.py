@@ -7,10 +7,12 @@ import math
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from taskmq import App, UnknownJob
 from taskmq.admin.blockers import blocked_by_letters
-from taskmq.admin.bulk import effect_of_purge
+from taskmq.admin.bulk import MAX_LISTED, effect_of_purge, unstarted_ids
+from taskmq.admin.control import BATCH, revoke_ids, whoami
 from taskmq.admin.diagnosis import Finding, blocking, diagnose
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
@@ -20,15 +22,18 @@ from taskmq.admin.operator_ports import ONLY_IN_BACKEND, backend_record_of
 from taskmq.admin.remote_workers import with_replying_workers
 from taskmq.admin.step_display import shown_steps
 from taskmq.base.name_advice import advice
+from taskmq.base.slices import pages_of
 from taskmq.base.text import counted
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
+from taskmq.transport import keeps_jobs
 from taskmq.transport.documents import aliases, progress, workflow_plans
 from taskmq.transport.storage import DISPOSABLE
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, progress_of, redaction_of, show_facts, show_history, show_log
+from .names import refuse_mistyped
 from .output import Printer
 from .steps import show_steps
 
@@ -108,32 +113,29 @@ def purge(arguments: argparse.Namespace) -> int:
     if arguments.queue is None:
         raise CommandFailed("pass --queue to delete waiting jobs, or --finished", Exit.USAGE)
     app = open_store(arguments)
-    count, effect = _confirm_purge(arguments, app), effect_of_purge(app.transport, arguments.queue)
-    if not arguments.yes and _depth(app, arguments.queue)[0] > count:
-        sys.stderr.write("The queue has grown. A purge also deletes jobs that arrive meanwhile.\n")
-        _confirm_purge(arguments, app)
-    Printer().line(f"{counted(app.transport.purge(arguments.queue), 'job')} deleted")
-    if effect:
-        Printer().line(effect)
-    return Exit.OK
-
-
-def _depth(app: App, queue: str) -> tuple[int, int]:
-    """The jobs that a purge deletes, and the suspended ones among them."""
-    (depth, *_) = [*app.transport.stats([queue]), QueueStats(queue=queue)]
-    return depth.ready + depth.delayed + depth.held, depth.suspended
-
-
-def _confirm_purge(arguments: argparse.Namespace, app: App) -> int:
-    """Returns the count that the question has named."""
-    count, suspended = _depth(app, arguments.queue)
+    store, queue, printer = app.transport, arguments.queue, Printer()
+    (depth, *_) = [*store.stats([queue]), QueueStats(queue=queue)]
+    if not (count := depth.ready + depth.delayed + depth.held):
+        refuse_mistyped(app, None, queue)
+    is_listed = keeps_jobs(store) and not arguments.yes and count <= MAX_LISTED
+    seen = set(unstarted_ids(store, queue)) if is_listed else None
+    effect = effect_of_purge(store, queue)
     facts = [
-        f"{counted(suspended, 'suspended job')} will be deleted too." if suspended else "",
-        "" if arguments.yes else effect_of_purge(app.transport, arguments.queue),
+        f"This includes {counted(depth.suspended, 'suspended job')}." if depth.suspended else "",
+        effect,
+        "Jobs that arrive until you answer are deleted too." if seen is None else "",
     ]
-    question = f"Delete {counted(count, 'waiting job')} of queue {arguments.queue!r}?"
-    confirm(arguments, question, facts=facts)
-    return count
+    confirm(arguments, f"Delete {counted(count, 'waiting job')} of queue {queue!r}?", facts=facts)
+    if seen is not None and not seen.issuperset(present := unstarted_ids(store, queue)):
+        revoke = partial(revoke_ids, store, by=whoami(), ports=app._runtime.operator_ports)
+        pages = pages_of([job_id for job_id in present if job_id in seen], BATCH)
+        count = sum(sum(revoke(page)) for page in pages)
+        printer.line(f"{counted(count, 'job')} revoked; those that have arrived meanwhile stay")
+    else:
+        printer.line(f"{counted(store.purge(queue), 'job')} deleted")
+    if effect:
+        printer.line(effect)
+    return Exit.OK
 
 
 def _purge_finished(arguments: argparse.Namespace) -> int:

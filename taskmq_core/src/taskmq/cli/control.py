@@ -22,6 +22,7 @@ from .admin import confirm
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, redaction_of
+from .names import refuse_mistyped
 from .output import Printer
 
 __all__ = ["pause", "resume", "revoke", "revoked"]
@@ -77,6 +78,8 @@ def revoke(arguments: argparse.Namespace) -> int:
         return Exit.OK if all(answers) else Exit.FAILED
     selection = ", ".join(f"{name} {value!r}" for name, value in given.items())
     risk = "revoking jobs cannot be undone"
+    if not store.find(replace(WITHOUT_VALUES, states=OPEN, limit=1, **given)):
+        refuse_mistyped(app, arguments.task, arguments.queue)
     if arguments.yes:
         count = app.revoke(**given, terminate=terminate)
     else:  # only the jobs that the question has counted

@@ -21,6 +21,7 @@ from .admin import confirm
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, redaction_of, show_facts, show_history
+from .names import refuse_mistyped
 from .output import Printer
 from .steps import show_steps
 from .values import parse_json, shorten
@@ -93,6 +94,8 @@ def replay(arguments: argparse.Namespace) -> int:
     app, printer = open_store(arguments), Printer()
     if arguments.all:
         count = app.dead_letters.replay_all(queue=arguments.queue, task=arguments.task)
+        if not count:
+            refuse_mistyped(app, arguments.task, arguments.queue)
         printer.line(f"{counted(count, 'job')} queued again")
         return Exit.OK
     if len(arguments.jobs) > 1 and any(edits):
@@ -128,7 +131,9 @@ def purge_letters(arguments: argparse.Namespace) -> int:
         raise CommandFailed("--all takes no --queue or --task", Exit.USAGE)
     app = open_store(arguments)
     letters = list(app.dead_letters.list(queue=arguments.queue, task=arguments.task))
-    facts = [by_task(letters), effect_of_deleting(letters)]
+    if not letters:
+        refuse_mistyped(app, arguments.task, arguments.queue)
+    facts = [by_task(letters), effect_of_deleting(app.transport, letters, app._runtime.clock.now())]
     confirm(arguments, _question(arguments, len(letters)), facts=facts)
     count = bury_with_logs(app._runtime.job_store, [letter.id for letter in letters])
     Printer().line(f"{counted(count, 'dead letter')} deleted")

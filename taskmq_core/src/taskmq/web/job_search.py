@@ -22,6 +22,7 @@ from .monitor import Monitor
 
 __all__ = [
     "FILTERS",
+    "Accept",
     "Matches",
     "all_matches",
     "is_task_name",

@@ -35,8 +35,8 @@ BROKEN = (JobState.FAILED, JobState.EXPIRED)
 class WorkflowState(str, Enum):
     """RUNNING or PAUSED while any job is unfinished; after that, the state of the result job.
 
-    If that job was skipped, the state is FAILED if any job failed or expired, and otherwise
-    REVOKED. It is UNKNOWN if that job is no longer stored.
+    If that job was skipped, the state is FAILED if any job failed or expired, and REVOKED if one
+    was revoked. It is UNKNOWN if that job, or the one that ended it, is no longer stored.
     """
 
     RUNNING = "RUNNING"
@@ -153,12 +153,13 @@ def status_of(store: Transport, plan: Plan, now: float) -> WorkflowStatus:
     done = total - sum(counts[state.value] for state in UNFINISHED)
     ended = [node.finished_at for node in nodes if node.finished_at is not None]
     failed = any(counts[state.value] for state in BROKEN)
+    revoked = bool(counts[JobState.REVOKED.value])
     paused = next((one for one in paused_workflows(store) if one.workflow == plan.id), None)
     state = WorkflowState.RUNNING if paused is None else WorkflowState.PAUSED
     return WorkflowStatus(
         id=plan.id,
         name=plan.name,
-        state=state if done < total else _final_state(records.get(plan.result), failed),
+        state=state if done < total else _final_state(records.get(plan.result), failed, revoked),
         created_at=plan.created_at,
         finished_at=max(ended, default=None) if done == total else None,
         done=done,
@@ -176,17 +177,20 @@ def _state(
     if has_jobs(store, workflow, UNFINISHED):
         return WorkflowState.PAUSED if is_paused else WorkflowState.RUNNING
     decided = result is not None and result.state is not JobState.SKIPPED
-    return _final_state(result, not decided and has_jobs(store, workflow, BROKEN))
+    failed = not decided and has_jobs(store, workflow, BROKEN)
+    revoked = not (decided or failed) and has_jobs(store, workflow, (JobState.REVOKED,))
+    return _final_state(result, failed, revoked)
 
 
-def _final_state(result: JobRecord | None, failed: bool) -> WorkflowState:
+def _final_state(result: JobRecord | None, failed: bool, revoked: bool) -> WorkflowState:
     """The state of a finished workflow."""
     if result is None:
         return WorkflowState.FAILED if failed else WorkflowState.UNKNOWN
     if result.state in BROKEN:
         return WorkflowState.FAILED
     if result.state is JobState.SKIPPED:
-        return WorkflowState.FAILED if failed else WorkflowState.REVOKED
+        ended = WorkflowState.REVOKED if revoked else WorkflowState.UNKNOWN
+        return WorkflowState.FAILED if failed else ended
     return WorkflowState(result.state.value)
 
 

@@ -79,10 +79,16 @@ def _delete(context: Context, letters: list[JobRecord], user: str) -> Outcome:
     return Outcome(f"Deleted {counted(count, 'dead letter')}.", count, left=len(letters) - count)
 
 
-REPLAY = Bulk("Replay {}?", "dead letter", _replay, _effect_of_replay)
-DELETE = Bulk(
-    "Permanently delete {}?", "dead letter", _delete, lambda _, jobs: effect_of_deleting(jobs)
+def _effect_of_delete(context: Context, letters: list[JobRecord]) -> str:
+    return effect_of_deleting(context.app.transport, letters, context.app._runtime.clock.now())
+
+
+NO_LETTERS = (
+    "Nothing was changed: no selected job is a dead letter. It has been replayed or deleted, or it "
+    "failed on a real Celery worker, which keeps nothing to replay."
 )
+REPLAY = Bulk("Replay {}?", "dead letter", _replay, _effect_of_replay, NO_LETTERS)
+DELETE = Bulk("Permanently delete {}?", "dead letter", _delete, _effect_of_delete, NO_LETTERS)
 
 
 def _matches(context: Context, fields: Fields) -> Matches:

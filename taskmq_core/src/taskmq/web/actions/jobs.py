@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
 
 from taskmq.admin.bulk import by_task
 from taskmq.admin.jobs import typed_due_time
@@ -16,8 +19,10 @@ from taskmq.base.validation import nearest
 from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.client.signal_checks import wait_to_answer
 from taskmq.errors import ConfigError, TaskmqError, TransportError
+from taskmq.jobs.ids import new_id
 from taskmq.jobs.options import Options
 from taskmq.records import JobRecord
+from taskmq.transport import keeps_jobs
 from taskmq.transport.event_source import JobEvent
 from taskmq.transport.remote_control import NewJob
 from taskmq.web import new_jobs
@@ -36,11 +41,13 @@ __all__ = [
     "submit",
 ]
 
+RUN_AGAIN_GUARD = 900.0
+
 
 def run_again(context: Context, fields: Fields, user: str) -> Outcome:
     jobs = list(records_of(context, fields.ids()).values())
     if not fields.is_set("preview"):
-        return _run_again(context, jobs, user)
+        return _run_again(context, jobs, user, is_guarded=fields.is_typed)
     question = RUN_AGAIN.question.format(counted(len(jobs), "job"))
     return Outcome(lines(question, by_task(filter(None, jobs))), len(jobs), confirm={})
 
@@ -50,7 +57,8 @@ def run_matches_again(context: Context, fields: Fields, user: str) -> Outcome:
     # The same jobs would match again, so "repeat it" would run them twice.
     rest = "Older jobs match too: narrow the time range to reach them." if matches.has_more else ""
     matches = Matches(matches.jobs, warning=sentences(rest, matches.warning))
-    return RUN_AGAIN.run(context, fields, user, matches)
+    apply = partial(_run_again, is_guarded=fields.is_typed)
+    return replace(RUN_AGAIN, apply=apply).run(context, fields, user, matches)
 
 
 def submit(context: Context, fields: Fields, user: str) -> Outcome:
@@ -95,14 +103,17 @@ def run_now(context: Context, fields: Fields, user: str) -> Outcome:
     return Outcome("The job is ready to run.", 1)
 
 
-def _run_again(context: Context, jobs: Sequence[JobRecord | None], user: str) -> Outcome:
+def _run_again(
+    context: Context, jobs: Sequence[JobRecord | None], user: str, *, is_guarded: bool = False
+) -> Outcome:
     """An outage ends the loop, so that the message can say how many were submitted before it."""
     new: list[str] = []
     skipped, is_gated = Counter[str](), False
     for number, job in enumerate(jobs):
         try:
             copy = _copy(context, job)
-            submitted = _submit(context, copy)
+            with _once(context, job if is_guarded else None):
+                submitted = _submit(context, copy)
         except TransportError:
             if not new:
                 raise
@@ -124,6 +135,23 @@ def _run_again(context: Context, jobs: Sequence[JobRecord | None], user: str) ->
 
 
 RUN_AGAIN = Bulk("Submit a copy of {}, with the same arguments?", "job", _run_again)
+
+
+@contextmanager
+def _once(context: Context, job: JobRecord | None) -> Iterator[None]:
+    """A finished job looks the same after it was run again, so another page could repeat that."""
+    store = context.app.transport
+    if job is None or not keeps_jobs(store):
+        yield
+        return
+    name, owner = f"run-again:{job.id}", new_id()
+    if not store.acquire(name, owner, RUN_AGAIN_GUARD):
+        raise ConfigError("it was run again in the last 15 minutes. Its copy can be run again")
+    try:
+        yield
+    except TaskmqError:
+        store.surrender(name, owner)
+        raise
 
 
 def _submit(context: Context, job: NewJob) -> new_jobs.Submitted:

@@ -12,19 +12,22 @@ from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
 from taskmq.transport import keeps_jobs
 from taskmq.transport.event_source import event_source_of
-from taskmq.web import job_search
 from taskmq.web.context import Context, Fields
-from taskmq.web.job_search import Matches, all_matches
+from taskmq.web.job_search import Accept, Matches, all_matches
 
 from .outcome import Outcome, changed, lines, sentences
 from .revocation import REVOKE, revoke_stored
-from .selections import STALE, seen_test
+from .selections import seen_test
 
 __all__ = ["pause", "purge", "resume"]
 
 EMPTY = replace(
-    REVOKE, question="Revoke the queue's {}? This cannot be undone.", noun="waiting job"
+    REVOKE,
+    question="Remove the queue's {}? This cannot be undone.",
+    noun="waiting job",
+    nothing="Nothing was changed: the queue has no waiting job.",
 )
+WHOLE = "It can only be emptied as a whole, so jobs that arrive until you answer are deleted too."
 
 
 def pause(context: Context, fields: Fields, user: str) -> Outcome:
@@ -42,40 +45,56 @@ def resume(context: Context, fields: Fields, user: str) -> Outcome:
 
 
 def purge(context: Context, fields: Fields, user: str) -> Outcome:
-    """Revoke the jobs that the operator has seen, where they can be listed. Otherwise delete the
+    """Take the jobs that the operator has seen, where they can be listed. Otherwise delete the
     whole queue, unless that would take suspended jobs with half of their work done."""
     queue, store = fields.required("queue"), context.app.transport
-    depth = next(iter(store.stats([queue])), QueueStats(queue=queue))
-    waiting, is_preview = depth.ready + depth.delayed + depth.held, fields.is_set("preview")
-    has_messages = not keeps_jobs(store) or event_source_of(store) is not None
-    can_list = not has_messages and waiting <= job_search.MAX_MATCHES
-    if depth.suspended or "seen" in fields.values or (is_preview and can_list):
-        outcome = EMPTY.run(context, fields, user, _unstarted(context, fields))
-        stay = f"{counted(depth.suspended, 'suspended job')} will stay: revoke them under Jobs."
+    is_preview, is_checked = fields.is_set("preview"), "seen" in fields.values
+    waiting, suspended = _depth(context, queue)
+    if is_checked and not (is_preview or suspended) and _has_only_seen_messages(context, fields):
+        return _delete_all(context, queue, user)
+    is_listed = suspended or is_checked or (is_preview and keeps_jobs(store))
+    listed = _unstarted(context, fields, seen_test(fields)) if is_listed else Matches([])
+    if suspended or is_checked or (listed.jobs and not listed.has_more):
+        outcome = EMPTY.run(context, fields, user, listed)
+        stay = f"{counted(suspended, 'suspended job')} will stay: revoke them under Jobs."
         join = lines if is_preview else sentences
-        return replace(outcome, message=join(outcome.message, stay if depth.suspended else ""))
+        return replace(outcome, message=join(outcome.message, stay if suspended else ""))
     if is_preview and not waiting:
-        return Outcome(STALE, 0)
+        return Outcome(EMPTY.nothing, 0)
     count = counted(waiting, "job")
     if is_preview:
-        text = f"Permanently delete the {count} in queue {queue}?"
-        question = lines(text, effect_of_purge(store, queue))
+        question = lines(
+            f"Permanently delete everything in queue {queue}? It has {count} now.",
+            WHOLE,
+            effect_of_purge(store, queue),
+        )
         return Outcome(question, waiting, confirm={"at_most": str(waiting)})
     if (at_most := fields.number("at_most")) is not None and waiting > at_most:
-        question = (
-            f"Queue {queue} has grown to {count}, and can only be emptied as a whole. Delete them "
-            "all, with any that arrive before you answer?"
-        )
+        question = lines(f"Queue {queue} has grown to {count}. Delete them all?", WHOLE)
         return Outcome(question, waiting, confirm={"at_most": ""})
     return _delete_all(context, queue, user)
 
 
-def _unstarted(context: Context, fields: Fields) -> Matches:
-    is_seen = seen_test(fields)
+def _depth(context: Context, queue: str) -> tuple[int, int]:
+    """The jobs that a purge would delete, and the suspended ones among them."""
+    depth = next(iter(context.app.transport.stats([queue])), QueueStats(queue=queue))
+    return depth.ready + depth.delayed + depth.held, depth.suspended
 
+
+def _has_only_seen_messages(context: Context, fields: Fields) -> bool:
+    """Celery's messages are then deleted, since revoked ones stay until a worker discards them."""
+    if event_source_of(context.app.transport) is None or not keeps_jobs(context.app.transport):
+        return False
+    before = _depth(context, fields.text("queue"))
+    listed = _unstarted(context, fields)
+    is_seen = not listed.has_more and all(map(seen_test(fields), listed.jobs))
+    return is_seen and bool(listed.jobs) and before == _depth(context, fields.text("queue"))
+
+
+def _unstarted(context: Context, fields: Fields, accept: Accept = lambda _: True) -> Matches:
     def applies(job: JobRecord) -> bool:
         is_queued = job.state in (JobState.QUEUED, JobState.RETRYING)
-        return is_queued and not job.has_suspended and is_seen(job)
+        return is_queued and not job.has_suspended and accept(job)
 
     return all_matches(context, fields, applies)
 

@@ -21,7 +21,7 @@ from taskmq.web.job_lookup import records_of
 from taskmq.web.job_search import all_matches
 
 from .outcome import Outcome, lines, sentences
-from .selections import STALE, Bulk, seen_test
+from .selections import Bulk, seen_test
 
 __all__ = [
     "REVOKE",
@@ -39,6 +39,8 @@ STAYS_IN_QUEUE = (
     "A revoked message counts as ready until a worker discards it. A real Celery worker that "
     "starts later may still run it: to rule that out, empty the queue."
 )
+
+NONE_UNFINISHED = "Nothing was changed: no selected job is unfinished."
 
 Selection = Mapping[str, JobRecord | None]
 """Jobs by id. ``None`` is an id that nothing knows; its message may still be in the broker."""
@@ -69,7 +71,7 @@ def _revoke_named(context: Context, fields: Fields, user: str, *, terminate: boo
         return _revoke_jobs(context, selection, user, terminate=terminate)
     ids = _unfinished(selection)
     if not ids:
-        return Outcome(STALE, 0)
+        return Outcome(NONE_UNFINISHED, 0)
     question = lines(
         (TERMINATE if terminate else REVOKE).question.format(counted(len(ids), "job")),
         by_task(filter(None, map(selection.get, ids))),
@@ -91,7 +93,7 @@ def _bulk(question: str, *, terminate: bool) -> Bulk:
     def effect(context: Context, jobs: list[JobRecord]) -> str:
         return effect_of_ending(context.app.transport, [job.id for job in jobs])
 
-    return Bulk(f"{question} This cannot be undone.", "job", apply, effect)
+    return Bulk(f"{question} This cannot be undone.", "job", apply, effect, NONE_UNFINISHED)
 
 
 REVOKE = _bulk("Revoke {}?", terminate=False)

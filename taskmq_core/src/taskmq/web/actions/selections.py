@@ -31,13 +31,16 @@ class Bulk:
     noun: str
     apply: Callable[[Context, list[JobRecord], str], Outcome]
     effect: Callable[[Context, list[JobRecord]], str] = lambda context, jobs: ""
+    nothing: str = "Nothing was changed: no job matches."
+    """The answer if the action applies to no selected job."""
 
     def run(self, context: Context, fields: Fields, user: str, matches: Matches) -> Outcome:
         jobs = list(filter(seen_test(fields), matches.jobs))
         expected = fields.ids() if "ids" in fields.values else _seen(fields) or ()
         is_checked = fields.is_set("preview") or "seen" in fields.values
         if is_checked and not jobs:
-            return Outcome(sentences(STALE, matches.note), 0)
+            is_stale = "seen" in fields.values and (matches.jobs or not fields.is_set("preview"))
+            return Outcome(sentences(STALE if is_stale else self.nothing, matches.note), 0)
         if fields.is_set("preview"):
             text = lines(
                 self.question.format(counted(len(jobs), self.noun)),

@@ -18,6 +18,7 @@ let isPointerDown = false;
 let isActing = false;
 let isSlow = false;
 let problem = "";
+let interval = REFRESH_MS;
 let latestRequest = 0;
 
 const selected = (root) => root.querySelectorAll("[name=ids]:checked").length;
@@ -36,7 +37,8 @@ function whyHeld() {
 
 function showStatus() {
   const isStale = problem || isSlow || hasSearched;
-  const reason = isPaused ? "Paused" : whyHeld() || (isStale ? "Not updating" : "");
+  const rarely = interval > REFRESH_MS + SLOW_MS ? `Every ${Math.round(interval / 1000)} s` : "";
+  const reason = isPaused ? "Paused" : whyHeld() || (isStale ? "Not updating" : rarely);
   live.textContent = reason || "Live";
   live.title = reason ? "Update now" : "Pause live updates";
   live.setAttribute("aria-pressed", String(!reason));
@@ -127,7 +129,10 @@ async function updateNow() {
 async function poll() {
   const started = performance.now();
   if (!document.hidden && !hasSearched && mayUpdate()) await refresh();
-  setTimeout(poll, Math.max(REFRESH_MS, 30 * Math.min(performance.now() - started, 1000)));
+  // A slow store is asked less often.
+  interval = Math.max(REFRESH_MS, 10 * Math.min(performance.now() - started, 3000));
+  showStatus();
+  setTimeout(poll, interval);
 }
 
 // The server may answer with a question. Returns null if the user declines.

@@ -123,7 +123,7 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
         "can_edit": is_stored and (found.state is JobState.FAILED or row["status"] == "parked"),
         "blockers": rows_of(context, blockers_of(store, found)),
         "blocked": [data.row(each) for each in behind if each is not None],
-        "can_signal": can_wake,
+        "can_signal": can_wake and not steps.are_hidden,
         "can_run_now": can_wake and not why_not_run_now(found, steps, now),
         "can_reschedule": is_stored and not why_not_movable(found, now),
         "not_run_again": why_not_run_again(found),
