@@ -25,6 +25,7 @@ from taskmq.transport import Delivery, Transport
 from .capability_checks import check_tasks_and_queues
 from .envelope_builder import EnvelopeBuilder
 from .extension_points import EAGER_MODE, NAMED_SINKS, SENTRY_HOOKS
+from .job_limits import with_current_limits
 from .limit_declarations import NO_LIMITS, declared_limits
 from .optional_stores import make_cipher, make_offload, make_spool
 from .output_writer import OutputWriter
@@ -175,9 +176,17 @@ class Runtime(StoreAccess):
             self.front_end.awaits_sentry = not all(attach(self.app) for attach in SENTRY_HOOKS)
 
     def _checked_edit(self, job: JobRecord, before: Envelope, after: Envelope) -> Envelope:
-        from .job_edits import checked_edit  # only operators edit jobs
+        """``after`` with its current limits. Raises `ConfigError` if it could not run."""
+        from taskmq.admin.edit_checks import check_arguments  # only operators edit jobs
+        from taskmq.admin.queue_names import check_queue
 
-        return checked_edit(self, job, before, after)
+        self.app.load()
+        if after.queue != before.queue:
+            check_queue(self.job_store, self.app.queues(), after.queue, may_be_new=True)
+        if (before.args, before.kwargs) != (after.args, after.kwargs):
+            task = self.tasks.find(after.task) if self.operator_ports is None else None
+            check_arguments(self, None if task is None else task._taskmq_spec, job, before, after)
+        return with_current_limits(self, before, after)
 
     def external_schedules(self) -> list[ExternalSchedules]:
         """Those of the front end, and the schedule sources that can be listed."""

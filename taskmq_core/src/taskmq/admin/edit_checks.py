@@ -4,43 +4,49 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from taskmq.admin.masking.declared_parameters import parameters_for_display
-from taskmq.admin.queue_names import check_queue
+from taskmq.codec.argument_conversion import ArgumentConverter
 from taskmq.errors import ConfigError, DecodeError, MessageError
 from taskmq.jobs.dependency_inputs import with_inputs
 from taskmq.jobs.envelope import Envelope
 from taskmq.records import JobRecord
 
-from .job_limits import with_current_limits
+from .masking.declared_parameters import StoreOwner, parameters_for_display
 
-if TYPE_CHECKING:
-    from .runtime import Runtime
-
-__all__ = ["checked_edit"]
+__all__ = ["check_arguments"]
 
 Arguments = tuple[Sequence[Any], dict[str, Any]]
 
 
-def checked_edit(runtime: Runtime, job: JobRecord, before: Envelope, after: Envelope) -> Envelope:
-    """``after`` with its current limits. Raises `ConfigError` if it could not run."""
-    if after.queue != before.queue:
-        check_queue(runtime.job_store, runtime.app.queues(), after.queue, may_be_new=True)
-    if (before.args, before.kwargs) != (after.args, after.kwargs):
-        runtime.app.load()
-        if problem := _problem(runtime, job, before, after):
-            text = runtime.masked(problem, after, field="error")
-            raise ConfigError(f"nothing was changed: the arguments do not fit {after.task}: {text}")
-    return with_current_limits(runtime, before, after)
+class _Runtime(StoreOwner, Protocol):
+    def exact_arguments_of(self, envelope: Envelope) -> Arguments: ...
+    def masked(self, text: str, envelope: Envelope, *, field: str) -> str: ...
 
 
-def _problem(runtime: Runtime, job: JobRecord, before: Envelope, after: Envelope) -> str:
-    task = runtime.tasks.find(after.task) if runtime.operator_ports is None else None
-    if task is None:
-        return _problem_by_signature(runtime, job, before, after)
-    spec = task._taskmq_spec
-    args: Sequence[Any]
+class _Spec(Protocol):
+    @property
+    def converter(self) -> ArgumentConverter | None: ...
+    @property
+    def plain_converter(self) -> ArgumentConverter | None: ...
+    def from_exact_json(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Arguments: ...
+    def check(self, args: Sequence[Any], kwargs: dict[str, Any]) -> None: ...
+
+
+def check_arguments(
+    runtime: _Runtime, spec: _Spec | None, job: JobRecord, before: Envelope, after: Envelope
+) -> None:
+    """Raises `ConfigError` if the edited arguments do not fit. ``spec`` is a native task's."""
+    if spec is None:
+        problem = _problem_by_signature(runtime, job, before, after)
+    else:
+        problem = _problem(runtime, spec, after)
+    if problem:
+        text = runtime.masked(problem, after, field="error")
+        raise ConfigError(f"nothing was changed: the arguments do not fit {after.task}: {text}")
+
+
+def _problem(runtime: _Runtime, spec: _Spec, after: Envelope) -> str:
     args, kwargs = spec.from_exact_json(*runtime.exact_arguments_of(after))
     try:
         spec.check(*_with_placeholders(after, (args, kwargs)))
@@ -53,7 +59,7 @@ def _problem(runtime: Runtime, job: JobRecord, before: Envelope, after: Envelope
 
 
 def _problem_by_signature(
-    runtime: Runtime, job: JobRecord, before: Envelope, after: Envelope
+    runtime: _Runtime, job: JobRecord, before: Envelope, after: Envelope
 ) -> str:
     """For a Celery task, or one that only a worker has declared. A decorator may supply arguments,
     so a signature counts only if it explains what happened to the old ones."""
@@ -67,7 +73,7 @@ def _problem_by_signature(
     return _bind_error(runtime, signature, after)
 
 
-def _bind_error(runtime: Runtime, signature: inspect.Signature, envelope: Envelope) -> str:
+def _bind_error(runtime: _Runtime, signature: inspect.Signature, envelope: Envelope) -> str:
     try:
         args, kwargs = _with_placeholders(envelope, runtime.exact_arguments_of(envelope))
     except MessageError:
