@@ -54,7 +54,7 @@ def _problem(runtime: _Runtime, spec: _Spec, after: Envelope) -> str:
             for converter in filter(None, (spec.converter, spec.plain_converter)):
                 args, kwargs = converter(args, kwargs)
     except (TypeError, DecodeError) as error:
-        return str(error).removeprefix(after.task)
+        return str(error)
     return ""
 
 

@@ -60,7 +60,7 @@ def fail():
 
 
 @app.task(name="reject")
-def reject():
+def reject(edited=None):
     raise RejectJob(mark("reason") * 60)
 
 
