@@ -6,7 +6,6 @@ worker checks those.
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import enum
 import json
@@ -19,6 +18,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import inspect
 
+from taskmq.base.datetime_classes import REAL_CLASSES
 from taskmq.codec.argument_conversion import convert
 from taskmq.codec.type_adapters import TypeAdapters
 from taskmq.errors import DecodeError
@@ -35,8 +35,8 @@ SCALARS: dict[type[inspect.Type], type] = {
     inspect.IntType: int,
     inspect.FloatType: float,
     inspect.StrType: str,
-    inspect.DateTimeType: datetime.datetime,
-    inspect.DateType: datetime.date,
+    inspect.DateTimeType: REAL_CLASSES["datetime"],
+    inspect.DateType: REAL_CLASSES["date"],
     inspect.UUIDType: uuid.UUID,
     inspect.DecimalType: decimal.Decimal,
 }
