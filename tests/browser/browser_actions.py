@@ -86,7 +86,7 @@ def test_a_celery_task_is_terminated_and_its_worker_resized(broker, request, tmp
         press(page, "Terminate", "1 running job will be killed")
         expect(badge(page)).to_have_text("Revoked")
 
-        job = app.send_task("shop.export", [0])
+        job = app.send_task("shop.export", kwargs={"seconds": 0})
         page.goto("jobs?state=SUCCEEDED")
         page.get_by_role("row").filter(has_text=job.id).get_by_role("link").click()
         page.get_by_role("link", name="Run again…").click()

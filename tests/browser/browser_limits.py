@@ -21,5 +21,5 @@ def test_a_key_is_overridden_and_reset(tmp_path, visit):
         expect(page.get_by_role("row").filter(has_text="acme")).to_contain_text("50/s")
         press(page, "Reset", "no override")
         page.get_by_role("link", name="All limits").click()
-        press(page, "End cool-down", "no cool-down")
+        press(page, "End cool-down", "Ended the cool-down")
         assert [each.key for each in site.app.limits.list()] == [None] * 3

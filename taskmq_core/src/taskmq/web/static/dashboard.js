@@ -172,6 +172,7 @@ document.addEventListener("submit", async (event) => {
   event.preventDefault();
   if (isActing) return;
   isActing = toast.hidden = true;
+  toast.textContent = "";
   button.setAttribute("aria-disabled", "true"); // `disabled` would take the focus away
   try {
     await act(form, button);
