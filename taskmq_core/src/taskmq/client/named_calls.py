@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import string
 import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,7 +17,7 @@ from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable
 from taskmq.jobs.active_job import without_retries
 from taskmq.jobs.envelope import PendingRules
-from taskmq.jobs.limits import MERGING_KEYS, render
+from taskmq.jobs.limits import MERGING_KEYS, KeyFormatter, render
 from taskmq.jobs.options import OPTION_NAMES
 from taskmq.jobs.policy import TaskPolicy
 from taskmq.tasks.task import FunctionTask
@@ -156,7 +155,7 @@ def _named(
     return values
 
 
-class _KeyFormatter(string.Formatter):
+class _StoredKeyFormatter(KeyFormatter):
     """Formats a template that comes from the store. A caller without the task's classes passes a
     dict in place of an object, so an attribute also names an item."""
 
@@ -172,7 +171,7 @@ class _KeyFormatter(string.Formatter):
         return value, used
 
 
-FORMATTER = _KeyFormatter()
+FORMATTER = _StoredKeyFormatter()
 
 
 class _Entry(NamedTuple):

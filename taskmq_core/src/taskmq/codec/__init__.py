@@ -223,9 +223,9 @@ class CodecRegistry:
 
     def encode_untagged(self, values: Sequence[Any]) -> tuple[str, list[bytes]]:
         """Like `encode_many`, for keys and hashes that have to match those of version 0.5.0: the
-        default serializer tags only registered types."""
+        default serializer tags only registered types. Equal sets give equal bytes."""
         writer = self.celery_writer() if self.follows_celery else self.plain_writer("ignore")
-        return self.dump(list(map(writer.tree_of, values)))
+        return self.dump([writer.tree_of(value, sort_sets=True) for value in values])
 
     def plain_writer(self, unset: Unset) -> Writer:
         return Writer(self._types, self.adapters, unset)

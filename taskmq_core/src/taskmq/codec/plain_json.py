@@ -11,7 +11,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-__all__ = ["PLAIN_TYPES", "is_plain"]
+__all__ = ["PLAIN_TYPES", "SCALARS", "is_plain"]
 
 SCALARS: frozenset[type] = frozenset({str, int, float, bool, type(None)})
 PLAIN_TYPES = SCALARS | {dict, list, tuple}

@@ -56,6 +56,9 @@ class Tag:
     def __init__(self, name: str, value: object) -> None:
         self.name, self.value = name, value
 
+    def __repr__(self) -> str:
+        return f"Tag({self.name!r}, {self.value!r})"  # the members of a set are sorted by it
+
     def as_dict(self) -> dict[str, object]:
         return {TAG: self.name, VALUE: self.value}
 

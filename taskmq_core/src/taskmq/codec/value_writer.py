@@ -6,13 +6,16 @@ import enum
 import math
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Iterable, Mapping
+from operator import is_
 from typing import Any
 
 import msgspec
 
+from taskmq.base.set_order import in_stable_order
 from taskmq.errors import EncodeError
 
 from .exact_numbers import ExactNumber
+from .plain_json import SCALARS
 from .standard_types import (
     FINITE,
     FROZEN_DICTS,
@@ -45,14 +48,38 @@ class Writer:
     def __init__(self, types: Registered, adapters: TypeAdapters, unset: Unset = "ignore") -> None:
         self._types, self._adapters, self._unset = types, adapters, unset
 
-    def tree_of(self, value: Any) -> Any:
-        """A JSON value, which may contain `Tag` objects. Raises `EncodeError`."""
+    def tree_of(self, value: Any, *, sort_sets: bool = False) -> Any:
+        """A JSON value, which may contain `Tag` objects. With ``sort_sets``, equal sets at any
+        depth are written alike in all processes. Raises `EncodeError`."""
         try:
-            return self._write(value)
+            return self._write(self._with_sorted_sets(value) if sort_sets else value)
         except EncodeError:
             raise
         except Exception as error:  # of msgspec, an adapter or a registered function
             raise EncodeError(f"cannot encode: {error}") from error
+
+    def _with_sorted_sets(self, value: Any) -> Any:
+        """``value`` itself if it has no set. A record that has one becomes a dict."""
+        if type(value) in SCALARS or type(value) in self._types:
+            return value
+        if isinstance(value, (set, frozenset)):
+            return in_stable_order([self.tree_of(each, sort_sets=True) for each in value])
+        if isinstance(value, (list, tuple)):
+            items = [*map(self._with_sorted_sets, value)]
+            return value if all(map(is_, items, value)) else items
+        if (fields := self._fields(value)) is None:
+            return value
+        items = [*map(self._with_sorted_sets, fields.values())]
+        is_same = all(map(is_, items, fields.values()))
+        return value if is_same else dict(zip(fields, items, strict=True))
+
+    def _fields(self, value: Any) -> Mapping[Any, Any] | None:
+        if isinstance(value, (dict, FROZEN_DICTS)):
+            return dict(value)
+        adapter = self._adapters.find(type(value))
+        if adapter is not None and adapter.dump is not None:
+            return {"fields": adapter.dump(value)}
+        return record_fields(value)
 
     def _write(self, value: Any) -> Any:
         kind = type(value)
@@ -76,7 +103,7 @@ class Writer:
         if self._types and isinstance(value, dict):
             return {self._key(key): self._write(item) for key, item in value.items()}
         if isinstance(value, (set, frozenset)):
-            return self._items(_sorted(value))
+            return self._items(in_stable_order(value))
         return self._builtins(value)
 
     def _key(self, key: Any) -> Any:
@@ -130,7 +157,7 @@ class TaggingWriter(Writer):
         if kind in SCALAR_TYPES:
             return tag_of_zoned(value) or tag_of_scalar(value)
         if kind is set or kind is frozenset:
-            return Tag(f"${kind.__name__}", list(map(self._hashable, _sorted(value))))
+            return Tag(f"${kind.__name__}", list(map(self._hashable, in_stable_order(value))))
         if (builtin := builtin_value(value)) is not value:
             return self._write(builtin)
         if isinstance(value, tuple):
@@ -218,14 +245,6 @@ def _simplified(value: Any) -> Any:
         return value.value
     plain = plain_scalar(value)
     return value.__json__() if plain is value and hasattr(value, "__json__") else plain
-
-
-def _sorted(members: Iterable[Any]) -> list[Any]:
-    """An order that is the same in every process, so that equal calls have equal JSON."""
-    try:
-        return sorted(members, key=lambda each: sorted(each) if type(each) is frozenset else each)
-    except (TypeError, ArithmeticError):
-        return sorted(members, key=repr)
 
 
 def _as_json_record(record: object, fields: dict[str, Any]) -> Any:

@@ -268,8 +268,8 @@ def is_debounced(envelope: Envelope) -> bool:
 def fingerprint(envelope: Envelope) -> bytes:
     """A 16-byte hash of the task and its arguments, to detect idempotency key conflicts.
 
-    The order of keywords and dict keys does not matter. The order of a set does, because it is
-    encoded as a list. For offloaded arguments, the reference holds the original fingerprint.
+    The order of keywords and dict keys does not matter. A call with a set carries the fingerprint
+    of its sorted form. For offloaded arguments, the reference holds the original fingerprint.
     """
     if envelope.fingerprint is not None:
         with contextlib.suppress(ValueError):

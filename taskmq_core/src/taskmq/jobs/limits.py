@@ -19,6 +19,7 @@ from typing import Literal
 
 import msgspec
 
+from taskmq.base.set_order import in_stable_order
 from taskmq.base.units import Seconds, convert_durations, initially
 from taskmq.base.validation import count, positive
 from taskmq.errors import ConfigError
@@ -33,6 +34,7 @@ __all__ = [
     "Buckets",
     "Capacity",
     "Fair",
+    "KeyFormatter",
     "Limit",
     "Rate",
     "RateScope",
@@ -355,19 +357,30 @@ def check_template(name: str, value: object, example: str = "user:{user_id}") ->
     )
 
 
+class KeyFormatter(string.Formatter):
+    """Sorts a set, whose own text has another order in each process."""
+
+    def convert_field(self, value: object, conversion: str | None) -> object:
+        if isinstance(value, (set, frozenset)) and value:
+            value, conversion = f"{{{', '.join(map(repr, in_stable_order(value)))}}}", None
+        return super().convert_field(value, conversion)
+
+
 def render(
     name: str,
     template: str,
     arguments: Mapping[str, object],
     *,
     is_merging: bool = False,
-    formatter: string.Formatter | None = None,
+    formatter: KeyFormatter | None = None,
 ) -> str:
     """The key that a template gives for some arguments. ``is_merging``: it is one of the
     `MERGING_KEYS`. Raises `ConfigError`."""
 
     def fill(text: str) -> str:
-        return formatter.vformat(text, (), arguments) if formatter else text.format_map(arguments)
+        if formatter is None and "{" not in (filled := text.format_map(arguments)):
+            return filled  # it has no set
+        return (formatter or KeyFormatter()).vformat(text, (), arguments)
 
     try:
         key = fill(template)
