@@ -70,6 +70,14 @@ def test_jobs_behind_a_workers_rate_limit(make_site, stack):
     site.queue(state="limited", running=0)
     site.assert_reason(jobs[-1], "the rate limit of task slow is 1/h per worker")
 
+    def delayed_rows():
+        rows = site.client.get("/api/jobs").json()["jobs"]
+        rows += json.loads(site.command("jobs", "--json"))
+        delayed = [each for each in rows if each["status"] == "delayed"]
+        return len(delayed) == 4 and delayed
+
+    assert [each["due_at"] for each in wait_for(delayed_rows)] == [None] * 4
+
 
 def test_jobs_behind_max_running(make_site, stack):
     site = make_site(queues={"default": QueueConfig(max_running=1)})

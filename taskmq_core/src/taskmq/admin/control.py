@@ -26,6 +26,7 @@ __all__ = [
     "paused_workflows",
     "revoke_handles",
     "revoke_ids",
+    "revoke_in_pages",
     "revoke_where",
     "running_jobs",
     "whoami",
@@ -94,6 +95,19 @@ def revoke_ids(
     return answers
 
 
+def revoke_in_pages(
+    store: Transport,
+    job_ids: Sequence[str],
+    *,
+    terminate: bool = False,
+    by: str = "",
+    ports: OperatorPorts | None = None,
+) -> list[str]:
+    """`revoke_ids` for any number of jobs. Returns the ids that were revoked."""
+    revoke = partial(revoke_ids, store, terminate=terminate, by=by, ports=ports)
+    return [each for page in pages_of(job_ids, BATCH) for each in compress(page, revoke(page))]
+
+
 def revoke_handles(
     store: Transport,
     ids: Sequence[str],
@@ -106,12 +120,12 @@ def revoke_handles(
     replaced stands for all their jobs."""
     from .revoked_jobs import jobs_behind  # most processes never revoke
 
-    revoke = partial(revoke_ids, store, terminate=terminate, by=by, ports=ports)
     # These go first, or the last step of a chain would be skipped with an earlier one.
-    answers = dict.fromkeys(ids, False) | dict.fromkeys(compress(ids, revoke(ids)), True)
+    revoked = revoke_ids(store, ids, terminate=terminate, by=by, ports=ports)
+    answers = dict.fromkeys(ids, False) | dict.fromkeys(compress(ids, revoked), True)
     for handle_id, others in jobs_behind(store, ids):
-        for page in pages_of(others, BATCH):
-            answers[handle_id] |= any(revoke(page))
+        if revoke_in_pages(store, others, terminate=terminate, by=by, ports=ports):
+            answers[handle_id] = True
     return [answers[each] for each in ids]
 
 

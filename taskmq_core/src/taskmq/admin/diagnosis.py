@@ -14,11 +14,18 @@ from taskmq.states import TERMINAL, JobState
 
 from .applied_limits import AppliedLimit
 from .findings import Finding, format_duration
-from .limit_findings import cool_downs, held_by, next_at_rate, waits_for_eta
+from .limit_findings import cool_downs, held_by, next_at_rate
 from .process_liveness import has_exited_here
 from .steps import JobSteps, StepInfo
-from .worker_findings import ahead, has_not_started, no_worker, worker_names, worker_rates
-from .worker_states import LONGEST_DEFERRAL, describe_state, details_of, is_gone, state_of
+from .worker_findings import (
+    ahead,
+    deferring_rates,
+    has_not_started,
+    no_worker,
+    worker_names,
+    worker_rates,
+)
+from .worker_states import describe_state, details_of, is_gone, state_of
 
 __all__ = [
     "Blocked",
@@ -184,10 +191,7 @@ def _not_due(job: JobRecord, situation: Situation) -> list[Finding]:
     now = situation.now
     at_rate = next_at_rate(job, situation.limits, now)
     rates = [at_rate] if at_rate else []
-    may_be_deferred = job.worker is not None and job.visible_at - now <= LONGEST_DEFERRAL
-    if may_be_deferred and not waits_for_eta(job, now):
-        serving = [each for each in situation.serving(job.queue) if job.task in each.tasks]
-        rates += worker_rates(job, [each for each in serving if each.id == job.worker] or serving)
+    rates += deferring_rates(job, situation.workers, now)
     if not rates or is_indefinite(job.visible_at, now):
         return [_delayed(job, now)]
     # A worker defers a job only until it looks again, so that delay is not the job's wait.

@@ -21,9 +21,9 @@ from taskmq.transport.scans import queue_status_of
 from .masking.job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
 from .masking.redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
 from .named_search import has_values, named_values
-from .worker_findings import reserved_ids
+from .worker_findings import deferred_ids, reserved_ids
 
-__all__ = ["ArgumentFilter", "JobRows", "error_kind", "mark_reserved", "start_of"]
+__all__ = ["ArgumentFilter", "JobRows", "add_worker_reports", "error_kind", "start_of"]
 
 MAX_MESSAGE = 300
 MAX_ARGUMENTS = 120
@@ -52,14 +52,17 @@ def start_of(job: JobRecord) -> float | None:
     return None if is_put_aside else job.started_at
 
 
-def mark_reserved(
+def add_worker_reports(
     store: Transport, jobs: Sequence[JobRecord], rows: Sequence[dict[str, Any]], now: float
 ) -> None:
-    """Give the status ``reserved`` to the rows of leased jobs that have not started."""
-    reserved = reserved_ids(store, jobs, now)
+    """Correct the rows with what workers report: a leased job that has not started is ``reserved``,
+    and one that waits for a worker's rate limit has no known due time."""
+    reserved, deferred = reserved_ids(store, jobs, now), deferred_ids(store, jobs, now)
     for row in rows:
         if row["id"] in reserved:
             row.update(status="reserved", started_at=None)
+        elif row["id"] in deferred:
+            row["due_at"] = None
 
 
 def _short_arguments(args: Any, kwargs: Any, names: Sequence[str] = ()) -> str:

@@ -10,9 +10,19 @@ from taskmq.states import JobState
 from taskmq.transport import Transport
 
 from .findings import Finding
-from .worker_states import describe_state, details_of, is_gone, state_of
+from .limit_findings import waits_for_eta
+from .worker_states import LONGEST_DEFERRAL, describe_state, details_of, is_gone, state_of
 
-__all__ = ["ahead", "has_not_started", "no_worker", "reserved_ids", "worker_names", "worker_rates"]
+__all__ = [
+    "ahead",
+    "deferred_ids",
+    "deferring_rates",
+    "has_not_started",
+    "no_worker",
+    "reserved_ids",
+    "worker_names",
+    "worker_rates",
+]
 
 MAX_WORKERS = 3
 """Workers that get a finding each."""
@@ -57,6 +67,20 @@ def worker_rates(job: JobRecord, workers: Sequence[WorkerRecord]) -> list[Findin
         )
         for limit, each in by_limit.items()
     ]
+
+
+def deferring_rates(job: JobRecord, workers: Sequence[WorkerRecord], now: float) -> list[Finding]:
+    """The `worker_rates` for which a worker has put a queued job aside."""
+    if not _may_be_deferred(job, now):
+        return []
+    live = [each for each in workers if not is_gone(each, now)]
+    serving = [each for each in live if job.queue in each.queues and job.task in each.tasks]
+    return worker_rates(job, [each for each in serving if each.id == job.worker] or serving)
+
+
+def _may_be_deferred(job: JobRecord, now: float) -> bool:
+    is_soon = job.worker is not None and 0 < job.visible_at - now <= LONGEST_DEFERRAL
+    return is_soon and not waits_for_eta(job, now)
 
 
 def ahead(
@@ -108,6 +132,14 @@ def reserved_ids(store: Transport, jobs: Sequence[JobRecord], now: float) -> set
     leased = [job for job in jobs if job.state is JobState.RUNNING]
     workers = {worker.id: worker for worker in store.workers()} if leased else {}
     return {job.id for job in leased if has_not_started(job, workers.get(job.worker or ""), now)}
+
+
+def deferred_ids(store: Transport, jobs: Sequence[JobRecord], now: float) -> set[str]:
+    """Those of ``jobs`` whose delay ends only with a worker's next look at its rate limit. Raises
+    `TransportError`."""
+    queued = [job for job in jobs if job.state is JobState.QUEUED and _may_be_deferred(job, now)]
+    workers = store.workers() if queued else []
+    return {job.id for job in queued if deferring_rates(job, workers, now)}
 
 
 def worker_names(workers: Sequence[WorkerRecord]) -> str:

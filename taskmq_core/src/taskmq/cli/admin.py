@@ -7,12 +7,11 @@ import math
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 
 from taskmq import App, UnknownJob
 from taskmq.admin.blockers import blocked_by_letters
 from taskmq.admin.bulk import MAX_LISTED, effect_of_purge, unstarted_ids
-from taskmq.admin.control import BATCH, revoke_ids, whoami
+from taskmq.admin.control import revoke_in_pages, whoami
 from taskmq.admin.diagnosis import Finding, blocking, diagnose
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
@@ -22,7 +21,6 @@ from taskmq.admin.operator_ports import ONLY_IN_BACKEND, backend_record_of
 from taskmq.admin.remote_workers import with_replying_workers
 from taskmq.admin.step_display import shown_steps
 from taskmq.base.name_advice import advice
-from taskmq.base.slices import pages_of
 from taskmq.base.text import counted
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
@@ -127,9 +125,8 @@ def purge(arguments: argparse.Namespace) -> int:
     ]
     confirm(arguments, f"Delete {counted(count, 'waiting job')} of queue {queue!r}?", facts=facts)
     if seen is not None and not seen.issuperset(present := unstarted_ids(store, queue)):
-        revoke = partial(revoke_ids, store, by=whoami(), ports=app._runtime.operator_ports)
-        pages = pages_of([job_id for job_id in present if job_id in seen], BATCH)
-        count = sum(sum(revoke(page)) for page in pages)
+        ids = [job_id for job_id in present if job_id in seen]
+        count = len(revoke_in_pages(store, ids, by=whoami(), ports=app._runtime.operator_ports))
         printer.line(f"{counted(count, 'job')} revoked; those that have arrived meanwhile stay")
     else:
         printer.line(f"{counted(store.purge(queue), 'job')} deleted")

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import argparse
 import sys
-from functools import partial
 
 from msgspec.structs import replace
 
 from taskmq import ConfigError
 from taskmq.admin.bulk import by_task, effect_of_ending
-from taskmq.admin.control import BATCH, OPEN, revoke_handles, revoke_ids, whoami
+from taskmq.admin.control import OPEN, revoke_handles, revoke_in_pages, whoami
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.queue_names import known_queues
-from taskmq.base.slices import pages_of
 from taskmq.base.text import counted
 from taskmq.base.validation import nearest
 from taskmq.transport.job_states import WITHOUT_VALUES, all_pages
@@ -87,8 +85,7 @@ def revoke(arguments: argparse.Namespace) -> int:
         ids = [job.id for job in jobs]
         question = f"Revoke {counted(len(ids), 'unfinished job')} of {selection}?"
         confirm(arguments, question, risk, [by_task(jobs), effect_of_ending(store, ids)])
-        revoke_page = partial(revoke_ids, store, terminate=terminate, by=by, ports=ports)
-        count = sum(sum(revoke_page(page)) for page in pages_of(ids[::-1], BATCH))
+        count = len(revoke_in_pages(store, ids[::-1], terminate=terminate, by=by, ports=ports))
     printer.line(f"{counted(count, 'job')} revoked")
     return Exit.OK
 

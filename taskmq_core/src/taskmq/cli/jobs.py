@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from taskmq import App
 from taskmq.admin.diagnosis import format_duration
-from taskmq.admin.job_rows import ArgumentFilter, JobRows, mark_reserved
+from taskmq.admin.job_rows import ArgumentFilter, JobRows, add_worker_reports
 from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search_pages
 from taskmq.admin.masking.redaction import load_hook
 from taskmq.admin.operator_ports import backend_record_of
@@ -48,7 +48,7 @@ def jobs(arguments: argparse.Namespace) -> int:
         page = _search(app, rows, _scan_of(app, arguments, now), arguments)
     shown = page.jobs[: arguments.limit]
     listed = [rows.row(job) for job in shown]
-    mark_reserved(app.transport, shown, listed, now)
+    add_worker_reports(app.transport, shown, listed, now)
     printer = Printer(timezone=app.config.timezone)
     if arguments.json:
         printer.json(listed)

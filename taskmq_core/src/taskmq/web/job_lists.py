@@ -7,7 +7,7 @@ from typing import Any
 
 from taskmq.admin.blockers import blocked_by_letters
 from taskmq.admin.control import paused_workflows
-from taskmq.admin.job_rows import mark_reserved
+from taskmq.admin.job_rows import add_worker_reports
 from taskmq.records import JobRecord
 from taskmq.transport import keeps_jobs
 
@@ -27,7 +27,7 @@ def rows_of(context: Context, jobs: Sequence[JobRecord]) -> list[dict[str, Any]]
             row["status"] = "held"
     stored = jobs if keeps_jobs(store) else ()
     now = context.app._runtime.clock.now()
-    mark_reserved(store, stored, rows, now)
+    add_worker_reports(store, stored, rows, now)
     blocked = blocked_by_letters(store, stored, now)
     fractions = context.data.fractions(stored)
     return [

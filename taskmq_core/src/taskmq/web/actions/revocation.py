@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import compress
 
 from msgspec.structs import replace
 
 from taskmq.admin.bulk import by_task, effect_of_ending
-from taskmq.admin.control import BATCH, note, revoke_ids
+from taskmq.admin.control import BATCH, note, revoke_in_pages
 from taskmq.admin.revoked_jobs import jobs_behind
 from taskmq.base.slices import pages_of
 from taskmq.base.text import counted
@@ -146,17 +145,8 @@ def _messages(context: Context, jobs: list[JobRecord]) -> list[JobRecord]:
 
 def revoke_stored(context: Context, ids: list[str], user: str, *, terminate: bool) -> list[str]:
     """Returns the ids that were revoked."""
-    app, by = context.app, note("by", user)
-    return [
-        job_id
-        for page in pages_of(ids, BATCH)
-        for job_id in compress(
-            page,
-            revoke_ids(
-                app.transport, page, terminate=terminate, by=by, ports=app._runtime.operator_ports
-            ),
-        )
-    ]
+    store, ports = context.app.transport, context.app._runtime.operator_ports
+    return revoke_in_pages(store, ids, terminate=terminate, by=note("by", user), ports=ports)
 
 
 def _effect_on_running(context: Context, running: list[JobRecord], *, terminate: bool) -> str:
