@@ -53,7 +53,7 @@ def test_bad_options(arguments, message, capsys):
 @pytest.mark.extended
 def test_the_native_api_runs_its_rows(redis_url, redis_server):
     order = Order(list(ROWS), 0.01, redis_server.pid, [], {})
-    measured = measure(NATIVE, redis_url, order, stores_results=True, event_loop="asyncio")
+    measured = measure(NATIVE, redis_url, order, stores_results=True)
     assert (measured.error, measured.lost, measured.repeated) == ("", 0, 0)
     assert measured.drained >= 300
     assert set(measured.figures) == set(ROWS) - {"drain_plain"}

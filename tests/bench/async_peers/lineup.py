@@ -68,4 +68,4 @@ def interpreter_of(name: str) -> Path:
     """A peer's environment has the same Python as ours. It is created if it is missing."""
     if name in OURS:
         return Path(sys.executable)
-    return environment(f"{name}-{sys.implementation.cache_tag}", (*REQUIREMENTS[name], "uvloop"))
+    return environment(f"{name}-{sys.implementation.cache_tag}", REQUIREMENTS[name])

@@ -3,7 +3,7 @@
 python -m tests.bench async --json runs.json --markdown table.md
 python -m tests.bench async --store redis --peers ardiq --only enqueue,round_trip
 
-It needs Python 3.12 or newer with uvloop and Django 6, and RabbitMQ 4 for repid. The exit code is 1
+It needs Python 3.12 or newer with Django 6, and RabbitMQ 4 for repid. The exit code is 1
 if a run failed or lost a job. docs/performance.md describes the rows.
 """
 
@@ -45,8 +45,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         parser.error("--rounds and --seconds must be positive")
     if not options.groups:
         parser.error("these contestants and peers are not compared on these stores")
-    if sys.version_info < (3, 12) or find_spec("uvloop") is None:
-        parser.error("run it with Python 3.12 or newer, and install uvloop")
+    if sys.version_info < (3, 12):
+        parser.error("run it with Python 3.12 or newer")
     needs_django = any(DJANGO_TASKS in group.ours for group in options.groups)
     if needs_django and not (find_spec("django") and find_spec("django.tasks")):
         parser.error(f"{DJANGO_TASKS} needs Django 6: install it, or choose another --contestant")

@@ -58,9 +58,7 @@ def run_rounds(
                     yield Result(group.title, name, number, measured)
 
 
-def measure(
-    name: str, url: str, order: Order, *, stores_results: bool, event_loop: str = "uvloop"
-) -> Measurements:
+def measure(name: str, url: str, order: Order, *, stores_results: bool) -> Measurements:
     """Run one contestant. It inherits no settings, and its output is shown only if it fails."""
     with tempfile.TemporaryDirectory(prefix="taskmq-bench-") as folder:
         executions, report, log = (Path(folder, each) for each in ("executions", "report", "log"))
@@ -73,7 +71,6 @@ def measure(
             "BENCH_CONTESTANT": name,
             "BENCH_STORE_URL": url,
             "BENCH_STORES_RESULTS": "1" if stores_results else "",
-            "BENCH_EVENT_LOOP": event_loop,
             "BENCH_EXECUTIONS": str(executions),
         }
         command = interpreter_of(name), "-m", f"{__package__}.run", json.dumps(asdict(order))

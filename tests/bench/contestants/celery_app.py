@@ -20,7 +20,6 @@ def make_app() -> Any:
     app: Any = celery.Celery("bench", broker=BROKER, backend=BROKER if WITH_RESULTS else None)
     app.conf.update(
         task_ignore_result=not WITH_RESULTS,
-        task_acks_late=True,  # at least once, as all contestants that can
         broker_connection_retry_on_startup=True,
     )
     return app

@@ -8,17 +8,11 @@ CONTESTANT = os.environ["BENCH_CONTESTANT"]
 STORE_URL = os.environ["BENCH_STORE_URL"]
 STORES_RESULTS = bool(os.environ["BENCH_STORES_RESULTS"])
 CONCURRENCY = int(os.environ.get("BENCH_CONCURRENCY", "1"))
-EVENT_LOOP = os.environ["BENCH_EVENT_LOOP"]
 RESULT_TIMEOUT = 30
 NEVER, ONCE, REPEATEDLY = range(3)
 
 executions = mmap.mmap(os.open(os.environ["BENCH_EXECUTIONS"], os.O_RDWR), 0)
 """How often each job has run, by its number. A write to a file would release the GIL."""
-
-if EVENT_LOOP == "uvloop":
-    import uvloop
-
-    asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
 
 
 def plain_job(number: int, pause: float) -> int:

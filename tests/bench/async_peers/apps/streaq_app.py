@@ -2,7 +2,7 @@
 
 import streaq
 
-from .common import CONCURRENCY, EVENT_LOOP, RESULT_TIMEOUT, STORE_URL, async_job
+from .common import CONCURRENCY, RESULT_TIMEOUT, STORE_URL, async_job
 
 WORKER = f"streaq run {__name__}:app"
 
@@ -10,7 +10,6 @@ app = streaq.Worker(
     redis_url=STORE_URL,
     redis_kwargs={"max_connections": 256},  # each waiting caller holds one, and needs a second
     concurrency=CONCURRENCY,
-    anyio_kwargs={"use_uvloop": EVENT_LOOP == "uvloop"},
 )
 enqueue = app.task(silent=True)(async_job).enqueue
 

@@ -2,7 +2,7 @@
 
 import taskmq
 
-from .common import CONCURRENCY, EVENT_LOOP, RESULT_TIMEOUT, STORE_URL, STORES_RESULTS, async_job
+from .common import CONCURRENCY, RESULT_TIMEOUT, STORE_URL, STORES_RESULTS, async_job
 
 WORKER = f"python -m taskmq worker -A {__name__}:app --log-level warning"
 
@@ -12,7 +12,6 @@ app = taskmq.App(
         store_results=STORES_RESULTS,
         pool="asyncio",
         concurrency=CONCURRENCY,
-        event_loop=EVENT_LOOP,
     )
 )
 task = app.task(name="job")(async_job)

@@ -1,4 +1,4 @@
-"""Our ``celery`` package, with late acknowledgement."""
+"""Our ``celery`` package."""
 
 import celery
 
@@ -10,7 +10,7 @@ app = celery.Celery(broker=STORE_URL)
 app.conf.worker_concurrency = CONCURRENCY
 # RabbitMQ 4 refuses transient queues that are not exclusive.
 app.conf.control_queue_exclusive = app.conf.event_queue_exclusive = True
-task = app.task(name="job", acks_late=True, ignore_result=True)(async_job)
+task = app.task(name="job", ignore_result=True)(async_job)
 enqueue, enqueue_sync = task.adelay, task.delay
 
 

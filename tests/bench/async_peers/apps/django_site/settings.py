@@ -1,6 +1,6 @@
 from urllib.parse import urlsplit
 
-from tests.bench.async_peers.apps.common import CONTESTANT, EVENT_LOOP, STORE_URL, STORES_RESULTS
+from tests.bench.async_peers.apps.common import CONTESTANT, STORE_URL, STORES_RESULTS
 
 store = urlsplit(STORE_URL)
 if store.scheme == "redis":
@@ -26,7 +26,7 @@ elif CONTESTANT == "django-vtasks":
     INSTALLED_APPS.append("django_vtasks.db")
 else:
     package, backend = "taskmq.integrations.django", "TaskmqBackend"
-    TASKMQ = {"TRANSPORT": STORE_URL, "STORE_RESULTS": STORES_RESULTS, "EVENT_LOOP": EVENT_LOOP}
+    TASKMQ = {"TRANSPORT": STORE_URL, "STORE_RESULTS": STORES_RESULTS}
 
 INSTALLED_APPS.append(package)
 DATABASES = {"default": database}
