@@ -87,6 +87,17 @@ def test_the_sender_is_never_stricter_than_the_type(app, worker, hint, value):
     assert job.state is JobState.SUCCEEDED
 
 
+def test_a_burst_of_signals_reads_the_steps_once(app, worker, monkeypatch):
+    job, reads, read = asking(app, worker, int, times=20), [], signals.records.read
+    with monkeypatch.context() as patch:
+        patch.setattr(signals.records, "read", lambda *args: reads.append(args) or read(*args))
+        for number in range(20):
+            job.signal("approval", number)
+    assert len(reads) == 1
+    worker.run_until_idle()
+    assert job.get() == [str(number) for number in range(20)]
+
+
 def test_an_early_value_that_does_not_fit_fails_once_and_can_be_corrected(app, worker):
     @app.task
     def ask():

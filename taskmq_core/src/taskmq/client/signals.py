@@ -71,7 +71,7 @@ def send_signal(
     data = records.encode(signal)
     checkpoints_of(runtime.job_store)  # refuses a store without steps
     job = latest_job(runtime.job_store, job_id)
-    if job is not None and job.state not in TERMINAL:
+    if job is not None and _needs_check(job, wait, runtime.clock.now()):
         with suppress(DecryptionError):
             known = records.read(runtime.job_store, job.id)
             if key is None or document not in known.signals:
@@ -96,6 +96,13 @@ def send_signal(
     if after_commit is not None:
         has_job = connection is not None
         after_commit(partial(_deliver, runtime, job_id, name, document, data, has_job))
+
+
+def _needs_check(job: JobRecord, wait: str | None, now: float) -> bool:
+    """The check reads all of the job's steps and signals, so a burst of them pays it only for the
+    one that wakes the job. The worker checks the others."""
+    is_asleep = job.has_suspended and job.visible_at > now
+    return job.state not in TERMINAL and (wait is not None or is_asleep)
 
 
 def _check_first_answer(
