@@ -85,6 +85,7 @@ class Scheduler:
         self.Producer = Producer or app.amqp.Producer
         self._heap: list[Any] | None = None
         self.old_schedulers: Any = None
+        self._edits = ScheduleEntry._edits
         if sync_every_tasks is None:
             sync_every_tasks = app.conf.beat_sync_every
         self.sync_every_tasks = sync_every_tasks
