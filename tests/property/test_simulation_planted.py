@@ -345,15 +345,15 @@ Patch = pytest.MonkeyPatch
 
 def concurrency_limit_admits_one_more(patch: Patch) -> None:
     room = Gates._room
-    patch.setattr(Gates, "_room", lambda gates, limit: room(gates, limit) + _concurrent(limit))
 
+    def one_more(gates: Gates, limit: Limit, task: str) -> int:
+        return room(gates, limit, task) + (limit.kind == "concurrency")
 
-def _concurrent(limit: Limit) -> int:
-    return int(limit.kind == "concurrency")
+    patch.setattr(Gates, "_room", one_more)
 
 
 def rate_limit_is_not_recorded(patch: Patch) -> None:
-    patch.setattr(Gates, "_set_until", lambda gates, gate, until: None)
+    patch.setattr(Gates, "_charge_rate", lambda gates, lane, limit, task: None)
 
 
 def finished_job_frees_no_limit(patch: Patch) -> None:
@@ -520,7 +520,7 @@ PLANTS: list[tuple[Callable[[Patch], None], set[Rule], int | range]] = [
     (rate_limit_is_not_recorded, {"limit"}, 100),
     (finished_job_frees_no_limit, {"due", "answer", "wake", "drain", "fifo", "priority"}, 100),
     (urgent_held_jobs_are_ignored, {"fifo", "priority", "turn"}, 300),
-    (held_jobs_are_miscounted, {"fifo", "turn"}, range(380, 390)),
+    (held_jobs_are_miscounted, {"fifo", "turn"}, 100),
     (fair_turns_are_ignored, {"turn"}, 100),
     (weights_are_ignored, {"turn"}, 300),
     (capacity_admits_one_more, {"room", "state"}, 60),
