@@ -13,7 +13,7 @@ import msgspec
 
 from taskmq import StoreWrapper
 from taskmq.plugins import open_transport
-from taskmq.transport import Ack, Delegate, RetryLater
+from taskmq.transport import Ack, Delegate, Release, RetryLater
 
 TASKMQ_PLUGIN_API = 1  # the version of the interface that this was written for
 MAX_COMPRESSED = 16 * 1024
@@ -86,7 +86,7 @@ def _zipped(sealed):
 
 def _with_zipped(settlement):
     """A settlement may bring envelopes along: another one for its job, or further jobs."""
-    if isinstance(settlement, RetryLater) and settlement.envelope is not None:
+    if isinstance(settlement, (Release, RetryLater)) and settlement.envelope is not None:
         return msgspec.structs.replace(settlement, envelope=_zipped(settlement.envelope))
     if isinstance(settlement, Ack):
         spawn = [_zipped(one) for one in settlement.spawn]
