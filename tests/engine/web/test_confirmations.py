@@ -180,6 +180,7 @@ def test_a_stale_page_does_not_overwrite_the_edit_of_a_parked_job(app, dashboard
     assert ("out of date" in page.text, b'"amount":3' in job.record.envelope) == (True, True)
 
 
+@pytest.mark.parametrize("url", ["sqlite", "redis", "postgres"], indirect=True)
 def test_a_deletion_names_the_held_jobs_that_it_releases(app, dashboard):
     options = {"concurrency_key": "{account}", "ordered": True, "hold_on_dead_letter": True}
     book = app.task(name="book", **options)(lambda account: 1 / 0)
