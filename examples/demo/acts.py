@@ -84,7 +84,7 @@ class App:
         self._place = stage.place(stage.root / "app")
         self._worker = stage.worker(self._place, "myapp", "-c", "1")
         self._worker.wait_for(r" ready\.")
-        self._began = time.monotonic()
+        self._began = time.time()
         # Sent now, asked for later: the id is all that is needed.
         self._id = self._place.ask(
             "-c", "import json; from myapp import add; print(json.dumps(add.delay(16, 16).id))"
@@ -93,7 +93,7 @@ class App:
     def finish(self) -> Iterator[Check]:
         ask = f"import json; from myapp import app; print(json.dumps(app.AsyncResult({self._id!r})"
         yield Check("app", "add(16, 16)", 32, self._place.ask("-c", f"{ask}.get(timeout=30)))"))
-        took = time.monotonic() - self._began
+        took = self._place.ask("-c", f"{ask}.date_done.timestamp()))") - self._began
         yield Check("app", "its task slept for 10 s", True, 10 <= took < 60)
         yield Check("app", "SIGTERM: the worker exits with", 0, self._worker.stop())
 
