@@ -10,6 +10,7 @@ import pydantic
 import pytest
 
 from taskmq import App, Config, IdempotencyConflict
+from taskmq.jobs.limits import render
 
 pytestmark = pytest.mark.unit
 
@@ -73,6 +74,29 @@ def test_a_unique_call_with_an_equal_set_is_merged(app, template):
         refresh.delay(set(ids), Record(frozenset(ids))).id for ids in (FORWARD, BACKWARD, OTHER)
     )
     assert forward == backward != other
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_template_sorts_the_sets_inside_its_field(app, shape):
+    hint, make = SHAPES[shape]
+
+    def tag(value): ...
+
+    tag.__annotations__ = {} if hint is None else {"value": hint}
+    task = app.task(unique="{value}")(tag)
+    forward, backward, other = (task.delay(make(ids)).id for ids in (FORWARD, BACKWARD, OTHER))
+    assert forward == backward != other
+
+
+def test_a_template_keeps_the_text_that_a_record_defines():
+    class Named(Record):
+        def __str__(self):
+            return "{named}"
+
+    arguments = {"own": Named(frozenset(BACKWARD)), "plain": [{"ids": set(BACKWARD)}], "n": 7}
+    assert (
+        render("unique", "{own} {plain} {n:03}", arguments) == "{named} [{'ids': {0, 8, 16}}] 007"
+    )
 
 
 PROGRAM = """

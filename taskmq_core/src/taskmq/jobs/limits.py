@@ -19,9 +19,9 @@ from typing import Literal
 
 import msgspec
 
-from taskmq.base.set_order import in_stable_order
 from taskmq.base.units import Seconds, convert_durations, initially
 from taskmq.base.validation import count, positive
+from taskmq.codec.set_text import sort_sets_in_text
 from taskmq.errors import ConfigError
 
 __all__ = [
@@ -358,12 +358,13 @@ def check_template(name: str, value: object, example: str = "user:{user_id}") ->
 
 
 class KeyFormatter(string.Formatter):
-    """Sorts a set, whose own text has another order in each process."""
+    """Sorts the sets in a field's text, which have another order in each process."""
 
     def convert_field(self, value: object, conversion: str | None) -> object:
-        if isinstance(value, (set, frozenset)) and value:
-            value, conversion = f"{{{', '.join(map(repr, in_stable_order(value)))}}}", None
-        return super().convert_field(value, conversion)
+        converted: object = super().convert_field(value, conversion)
+        text = str(converted)
+        stable = sort_sets_in_text(text, value)
+        return converted if stable == text else stable
 
 
 def render(
