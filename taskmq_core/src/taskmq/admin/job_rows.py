@@ -21,7 +21,7 @@ from taskmq.transport.scans import queue_status_of
 from .masking.job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
 from .masking.redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
 from .named_search import has_values, named_values
-from .worker_findings import deferred_ids, reserved_ids
+from .worker_findings import reserved_and_deferred
 
 __all__ = ["ArgumentFilter", "JobRows", "add_worker_reports", "error_kind", "start_of"]
 
@@ -57,7 +57,7 @@ def add_worker_reports(
 ) -> None:
     """Correct the rows with what workers report: a leased job that has not started is ``reserved``,
     and one that waits for a worker's rate limit has no known due time."""
-    reserved, deferred = reserved_ids(store, jobs, now), deferred_ids(store, jobs, now)
+    reserved, deferred = reserved_and_deferred(store, jobs, now)
     for row in rows:
         if row["id"] in reserved:
             row.update(status="reserved", started_at=None)

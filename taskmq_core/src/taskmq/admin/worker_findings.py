@@ -15,11 +15,10 @@ from .worker_states import LONGEST_DEFERRAL, describe_state, details_of, is_gone
 
 __all__ = [
     "ahead",
-    "deferred_ids",
     "deferring_rates",
     "has_not_started",
     "no_worker",
-    "reserved_ids",
+    "reserved_and_deferred",
     "worker_names",
     "worker_rates",
 ]
@@ -127,19 +126,19 @@ def has_not_started(job: JobRecord, holder: WorkerRecord | None, now: float) -> 
     return job.queue in details.reserved and lists_all and not is_listed
 
 
-def reserved_ids(store: Transport, jobs: Sequence[JobRecord], now: float) -> set[str]:
-    """Those of ``jobs`` that are leased and have not started. Raises `TransportError`."""
+def reserved_and_deferred(
+    store: Transport, jobs: Sequence[JobRecord], now: float
+) -> tuple[set[str], set[str]]:
+    """The ids of those ``jobs`` that are leased and have not started, and of those whose delay ends
+    only with a worker's next look at its rate limit. Raises `TransportError`."""
     leased = [job for job in jobs if job.state is JobState.RUNNING]
-    workers = {worker.id: worker for worker in store.workers()} if leased else {}
-    return {job.id for job in leased if has_not_started(job, workers.get(job.worker or ""), now)}
-
-
-def deferred_ids(store: Transport, jobs: Sequence[JobRecord], now: float) -> set[str]:
-    """Those of ``jobs`` whose delay ends only with a worker's next look at its rate limit. Raises
-    `TransportError`."""
     queued = [job for job in jobs if job.state is JobState.QUEUED and _may_be_deferred(job, now)]
-    workers = store.workers() if queued else []
-    return {job.id for job in queued if deferring_rates(job, workers, now)}
+    workers = store.workers() if leased or queued else []
+    by_id = {worker.id: worker for worker in workers}
+    return (
+        {job.id for job in leased if has_not_started(job, by_id.get(job.worker or ""), now)},
+        {job.id for job in queued if deferring_rates(job, workers, now)},
+    )
 
 
 def worker_names(workers: Sequence[WorkerRecord]) -> str:

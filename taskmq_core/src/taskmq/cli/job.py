@@ -14,7 +14,7 @@ from taskmq.admin.job_logs import ShownLog
 from taskmq.admin.job_rows import start_of
 from taskmq.admin.masking.redaction import JSON_CODECS, Redaction, load_hook
 from taskmq.admin.progress import report_of
-from taskmq.admin.worker_findings import reserved_ids
+from taskmq.admin.worker_findings import reserved_and_deferred
 from taskmq.codec import ENCRYPTED
 from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import MessageError, TransportUnavailable
@@ -59,11 +59,11 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
         is_suspended and is_indefinite(job.visible_at, now)
     )
     remark = ", asked to stop" if job.cancel_requested else ", suspended" if is_suspended else ""
-    is_reserved = bool(reserved_ids(app.transport, [stored], now))
+    reserved, _ = reserved_and_deferred(app.transport, [stored], now)
     printer.heading(f"{job.id}  {job.task}")
     printer.facts(
         {
-            "state": job.state + (", reserved" if is_reserved else "") + remark,
+            "state": job.state + (", reserved" if reserved else "") + remark,
             "queue": f"{job.queue}, priority {job.priority}",
             "attempt": job.attempt,
             "deliveries": job.deliveries,
@@ -78,7 +78,7 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
             "enqueued": instant(job.enqueued_at) if job.enqueued_at else "unknown",
             "visible": "" if has_no_time else instant(job.visible_at),
             "expires": instant(job.expires_at),
-            "started": "" if is_reserved else instant(start_of(job)),
+            "started": "" if reserved else instant(start_of(job)),
             "finished": instant(job.finished_at),
             "lease until": instant(job.lease_until),
             "worker": job.worker,
