@@ -63,7 +63,7 @@ docs: env ## build the manual into build/site
 	@$(BIN)/pip install --quiet --disable-pip-version-check --group docs
 	@$(BIN)/mkdocs build
 
-test: ## style, layers, types, unit tests, most of conformance, the codemod and the main job on each store
+test: ## style, layers, types, unit tests, most of conformance and of the codemod, and the main job on each store
 	+$(with_costs)
 
 # Collecting first compiles the test modules once, not in each of pytest's workers. mypy leaves a CPU free for that.

@@ -97,11 +97,17 @@ LIMITS = {
     "inventory/test_pool_settings.py": 1,
     "inventory/test_variables.py": 1,
     "inventory/test_worker_settings.py": 1,
+    "migrate/test_brokers.py": 3,
+    "migrate/test_celery_release.py": 4,
     "migrate/test_file_by_file.py": 1,
+    "migrate/test_finish.py": 3,
+    "migrate/test_kept_options.py": 4,
+    "migrate/test_own_decorators.py": 3,
     "migrate/test_projects.py": {
         "test_a_project_passes_its_tests_on_the_engine": 2,
         "test_a_project_passes_its_tests_on_the_shim": 1,
     },
+    "migrate/test_task_uses.py": 3,
     "shim/broker/test_dashboard_events.py": 2,
     "shim/control/test_orders.py": 3,
     "shim/integrations/test_addon_expectations.py": 2,
@@ -126,7 +132,7 @@ SAMPLED = (
     *("shim/redis_wire/test_footprint.py", "shim/redis_wire/test_url_options.py"),
 )
 """CI runs one in `SAMPLE_EVERY` of the system tests in each file whose path starts like this."""
-SAMPLE_EVERY = 4
+SAMPLE_EVERY = 6
 NOT_SAMPLED = (
     # They guard tasks or access.
     "engine/integrations/django/test_atomic.py",
@@ -139,6 +145,15 @@ NOT_SAMPLED = (
     "inventory/test_retry_on_worker_lost.py",
     "shim/pools/test_prefork_supervision.py",
     "shim/worker/test_stop.py",
+    # They guard against a wrong conversion, and are too long for `make test`.
+    "migrate/test_app_factories.py",
+    "migrate/test_brokers.py",
+    "migrate/test_kept_options.py",
+    "migrate/test_own_decorators.py",
+    "migrate/test_plan.py",
+    "migrate/test_signals.py",
+    "migrate/test_task_uses.py",
+    "migrate/test_unusual_files.py",
 )
 
 

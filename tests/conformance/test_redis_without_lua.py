@@ -7,6 +7,8 @@ import pytest
 from taskmq.testing.conformance import cases
 from taskmq.transports.redis.watch import CAPABILITIES, working_set
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.parametrize("case", cases(CAPABILITIES), ids=str)
 def test_redis_without_lua(case, conform, redis_without_lua_server):
@@ -20,7 +22,6 @@ SAMPLED = [
 ]
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("case", SAMPLED, ids=str)
 def test_with_all_edges_outside_the_record(case, conform, redis_without_lua_url, monkeypatch):
     monkeypatch.setattr(working_set, "MAX_INLINE_EDGES", 0)

@@ -6,6 +6,8 @@ import pytest
 from tests.launcher import run_command
 from tests.migrate.test_plan import APP, convert
 
+pytestmark = pytest.mark.system
+
 JOBS = "from celery import app\n\n@app.shared_task\ndef double(x):\n    return 2 * x\n"
 SETTINGS = 'dict(broker_url="redis://127.0.0.1:1", task_always_eager=True)'
 IN_CONTEXT = """

@@ -8,6 +8,8 @@ import pytest
 from tests.launcher import run_command
 from tests.migrate.test_plan import JOBS, convert
 
+pytestmark = pytest.mark.system
+
 PLAIN = "import os\nfrom celery import Celery\napp = Celery(broker=os.environ['QUEUE'])\n"
 CONFIGURED = (
     "import os\nfrom celery import Celery\n%s\napp = Celery()\napp.config_from_object(%s)\n"

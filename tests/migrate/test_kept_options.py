@@ -4,6 +4,8 @@ import pytest
 from tests.migrate.test_plan import APP, convert
 from tests.migrate.tools import one_line
 
+pytestmark = pytest.mark.system
+
 HEAD = """from celery import Task, shared_task
 
 import settings

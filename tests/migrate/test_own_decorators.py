@@ -10,6 +10,8 @@ from tests.migrate.tools import one_line
 
 from taskmq_migrate.planning.plan import TaskState
 
+pytestmark = pytest.mark.system
+
 APP = 'from celery import Celery\n\napp = Celery("shop", broker="redis://db", include=["jobs"])\n'
 HEAD = """from functools import partial, wraps
 

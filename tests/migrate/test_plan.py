@@ -12,6 +12,8 @@ from tests.migrate.tools import migrate
 from taskmq_migrate.answers import Answers
 from taskmq_migrate.cli.main import cli
 
+pytestmark = pytest.mark.system
+
 APP = 'from celery import Celery\n\napp = Celery("shop", broker="redis://db", include=["jobs"])\n'
 JOBS = """from celery import shared_task
 

@@ -7,6 +7,8 @@ import pytest
 from tests.launcher import run_command
 from tests.migrate.tools import migrate
 
+pytestmark = pytest.mark.system
+
 APP = "from celery import Celery, signals\n\napp = Celery(broker='memory://')\n\n\n"
 NATIVE_APP = """import handlers
 from taskmq import App, Config

@@ -18,6 +18,8 @@ from taskmq_migrate.native.taskattributes import MISSING_FIELDS, OF_CELERY, OF_C
 from taskmq_migrate.planning.decisions import NEVER_FORWARDED
 from taskmq_migrate.problems import Refused
 
+pytestmark = pytest.mark.system
+
 KEPT_APP = f'{APP}app.conf.beat_scheduler = "own:Scheduler"\n'
 OF_APP = "from main import app\n\n\n@app.task\ndef send(to): ...\n"
 PATCH = 'patch("jobs.send.apply_async")'

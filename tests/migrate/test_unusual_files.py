@@ -12,6 +12,8 @@ from tests.migrate.tools import migrate, shim
 from taskmq_migrate.environment.source import WHEEL
 from taskmq_migrate.requirements.dependencies import SHIM_VERSIONS as PIN
 
+pytestmark = pytest.mark.system
+
 N = 20_000
 EXPRESSIONS = {
     "brackets": "[" * N + "]" * N,
