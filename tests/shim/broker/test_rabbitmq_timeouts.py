@@ -156,8 +156,9 @@ def test_waiting_tasks_are_left_alone_while_the_timeout_is_only_assumed(site, ki
     [
         ({"x-max-length": 2}, {}),
         ({"x-message-ttl": 1000}, {}),
-        ({"x-queue-type": "quorum", "x-delivery-limit": 0}, {}),
-        ({"x-queue-type": "quorum", "x-consumer-timeout": 1000}, {"delivery-limit": 0}),
+        # A change of channel can cost one delivery. Renewing by requeues would cost three.
+        ({"x-queue-type": "quorum", "x-delivery-limit": 1}, {}),
+        ({"x-queue-type": "quorum", "x-consumer-timeout": 1000}, {"delivery-limit": 1}),
         ({"x-consumer-timeout": 1000}, {"max-length": 2, "message-ttl": 1000}),
     ],
     ids=["length", "ttl", "deliveries", "deliveries-policy", "length-and-ttl-policy"],

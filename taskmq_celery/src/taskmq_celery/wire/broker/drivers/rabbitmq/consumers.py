@@ -32,7 +32,13 @@ from .admin import MAX_PREFETCH, server_version
 from .background import BATCH
 from .channel import Channel, Handle
 from .consumer_timeout import timed_out_channel
-from .queue_arguments import argument, can_requeue, has_single_consumer, needs_consumer
+from .queue_arguments import (
+    argument,
+    can_requeue,
+    drops_returned,
+    has_single_consumer,
+    needs_consumer,
+)
 from .replaced_consumers import Consumer, ReplacedConsumers
 
 __all__ = ["Consumers"]
@@ -160,7 +166,8 @@ class Consumers:
             return is_starved and not demand.active
         uncounted = sum(not self._is_counted(each) for each in long_running)
         most = self._prefetch_for(queue, window - uncounted)
-        return consumer.prefetch > most or (is_starved and not self._arrived)
+        may_shrink = bool(uncounted) or not drops_returned(queue)
+        return (may_shrink and consumer.prefetch > most) or (is_starved and not self._arrived)
 
     def _prefetch_for(self, queue: Any, room: int) -> int:
         """0 cancels the consumer. Only a consumer keeps a quorum queue from expiring, so there a
@@ -212,6 +219,8 @@ class Consumers:
     def _register_again(self, consumer: Consumer) -> bool:
         queue = self.queues.get(consumer.queue)
         if queue is None or has_single_consumer(queue) or not self._is_quorum(queue):
+            return False
+        if drops_returned(queue):  # it would drop what it takes back
             return False
         consumer.channel.set_qos(1, False)
         self._start(consumer)

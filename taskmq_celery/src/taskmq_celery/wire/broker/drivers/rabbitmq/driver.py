@@ -30,7 +30,7 @@ from .frames import read_in_batches
 from .holding import HoldingQueues
 from .own_queues import REVOCATIONS_TIMEOUT, OwnQueues
 from .publisher import Publisher
-from .queue_arguments import can_requeue, has_single_consumer
+from .queue_arguments import can_requeue, drops_returned, has_single_consumer
 from .start_log import StartLog
 
 __all__ = ["RabbitMQDriver"]
@@ -246,9 +246,14 @@ class RabbitMQDriver(Driver):
         for fetched in messages:
             if self._holding.holds(fetched):
                 self.republish(fetched, redelivered=True)
+            elif drops_returned(self.app.amqp.queues[fetched.queue]):
+                self.republish(fetched)
             else:
-                fetched.handle.channel.requeue(fetched.handle.tag)
-                self._forget(fetched)
+                self._nack(fetched)
+
+    def _nack(self, fetched: Fetched) -> None:
+        fetched.handle.channel.requeue(fetched.handle.tag)
+        self._forget(fetched)
 
     def retry(self, fetched: Fetched) -> None:
         requeue = partial(self._reject, fetched, requeue=True)
@@ -282,7 +287,7 @@ class RabbitMQDriver(Driver):
                 logger.warning(NOT_RETURNED, fetched.task_id, fetched.queue, error)
                 self._holding.dead_letter(fetched)
             else:
-                self.requeue([fetched])
+                self._nack(fetched)
 
         self._holding.cancel(fetched)
         self._deadlines.forget(fetched)

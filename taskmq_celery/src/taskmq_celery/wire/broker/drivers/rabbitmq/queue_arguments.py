@@ -10,6 +10,7 @@ __all__ = [
     "argument",
     "can_requeue",
     "drops_oldest",
+    "drops_returned",
     "has_single_consumer",
     "limits_requeues",
     "needs_consumer",
@@ -38,6 +39,12 @@ def drops_oldest(queue: Any) -> bool:
     """Whether too many requeued messages would push each other out."""
     is_bounded = argument(queue, "x-max-length") or argument(queue, "x-max-length-bytes")
     return bool(is_bounded) and "reject-publish" not in str(argument(queue, "x-overflow"))
+
+
+def drops_returned(queue: Any) -> bool:
+    """Whether the queue drops each requeued message. That includes one that is on its way to a
+    consumer when that is cancelled."""
+    return bool(argument(queue, "x-delivery-limit") == 0)
 
 
 def limits_requeues(queue: Any) -> bool:
