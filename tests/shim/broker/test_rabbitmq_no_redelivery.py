@@ -1,7 +1,8 @@
 """A quorum queue with a delivery limit of 0 drops every message that comes back to it."""
 
 import pytest
-from tests.shim.broker.rabbitmq_admin import consumer_tags, unacknowledged
+from kombu import Connection
+from tests.shim.broker.rabbitmq_admin import consumer_tags, set_policy, unacknowledged, vhost
 from tests.waiting import wait_for
 
 QUEUE = (
@@ -44,3 +45,23 @@ def test_a_warm_shutdown_keeps_the_unstarted_tasks(rabbit, rabbitmq_server, coun
     assert worker.wait() == 0
     rabbit.worker()
     assert sorted(rabbit.notes(5)) == ["a", "b", "c", "long", "long done"]
+
+
+def test_a_task_that_cannot_be_published_again_is_returned_as_in_celery(rabbit, rabbitmq_server):
+    rabbit.configure(QUEUE)
+    worker = rabbit.worker()
+    with Connection(rabbit.url) as connection:
+        channel = connection.default_channel
+        channel.queue_declare("dropped", durable=True, auto_delete=False)
+        policy = {"dead-letter-exchange": "", "dead-letter-routing-key": "dropped"}
+        set_policy(rabbitmq_server, rabbit, policy)
+        task_id = rabbit.send("note", "later", countdown=3600)
+        worker.wait_for(f"{task_id}. received")
+        rabbitmq_server.evaluate(
+            f'rabbit_auth_backend_internal:set_permissions(<<"guest">>, <<"{vhost(rabbit)}">>, '
+            '<<".*">>, <<"^(?!amq.default)">>, <<".*">>, <<"tests">>)'
+        )
+        assert worker.stop() == 0
+        message = wait_for(lambda: channel.basic_get("dropped"))
+    assert message.headers["id"] == task_id
+    assert message.headers["x-first-death-reason"] == "delivery_limit"
