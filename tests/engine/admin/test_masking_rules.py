@@ -15,7 +15,8 @@ from celery import Celery
 from celery.utils.saferepr import saferepr
 from taskmq import App, Config, current_task
 from taskmq.admin.job_rows import MAX_ARGUMENTS, JobRows
-from taskmq.admin.masking.names import NameMasking, SecretNames
+from taskmq.admin.masking.by_name import NameMasking
+from taskmq.admin.masking.names import SecretNames
 from taskmq.admin.masking.parameters import Parameters
 from taskmq.admin.masking.reprs import hides_values, mask_omitted
 from taskmq.cli.main import main

@@ -12,6 +12,7 @@ from taskmq.codec import JSON, Payload
 from taskmq.records import JobRecord
 from taskmq.transport import Transport
 from taskmq.transport.documents import progress
+from taskmq.transport.documents.added_jobs import lost_envelope
 from taskmq.transport.documents.progress import Report
 
 from .operator_ports import OperatorPorts
@@ -36,7 +37,7 @@ def report_of(store: Transport, ports: OperatorPorts | None, job: JobRecord) -> 
     if reports := native_reports(store, [job.id]):
         return reports[0]
     # A custom state outlives a success, but the arguments that would mask its secrets do not.
-    if job.envelope and (found := store.documents(CELERY_STATES, [job.id])):
+    if not lost_envelope(job) and (found := store.documents(CELERY_STATES, [job.id])):
         at, _, payload = msgspec.msgpack.decode(found[0].data, type=tuple[float, bool, bytes])
         try:
             return _custom_state(job, json.loads(payload), at)

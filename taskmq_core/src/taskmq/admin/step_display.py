@@ -106,7 +106,8 @@ def _shown(number: int, step: StepInfo, redaction: Redaction, *, is_finished: bo
 
 def _names(names: Sequence[str], redaction: Redaction) -> list[str]:
     """A task may build a name from its arguments."""
-    return [MASK if redaction.lacks_secrets else redaction.without_secrets(name) for name in names]
+    is_hidden = redaction.lacks_repeated_secrets
+    return [MASK if is_hidden else redaction.without_secrets(name) for name in names]
 
 
 def _value(payload: Payload, redaction: Redaction) -> tuple[str, str]:
@@ -118,7 +119,7 @@ def _value(payload: Payload, redaction: Redaction) -> tuple[str, str]:
         return "", "encrypted"
     if payload.codec not in JSON_CODECS:
         return "", f"{len(payload.data):,} bytes of {payload.codec}"
-    if redaction.lacks_secrets:
+    if redaction.lacks_repeated_secrets:
         return "", HIDDEN
     try:
         value = redaction.value("result", json.loads(payload.data))

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
-from taskmq.admin.masking.redaction import Redaction, load_hook
+from taskmq.admin.masking.redaction import PRINTED_ARGUMENTS, Redaction, load_hook
 from taskmq.base.text import printable
 from taskmq.client.encrypted_stores import refuse_plaintext
 from taskmq.codec import Payload
@@ -87,7 +87,7 @@ def _wait_for(app: App, redaction: Redaction, result: Result[Any], timeout: floa
         raise CommandFailed(redaction.without_secrets(str(error)), Exit.TIMEOUT) from error
     record = result.record
     kept = record.result if record else None
-    Printer().line(_result_text(app, redaction, kept) if kept else repr(value))
+    Printer().line(_result_text(app, redaction, kept) if kept else _repr(redaction, value))
     return Exit.OK
 
 
@@ -95,6 +95,10 @@ def _redaction(app: App, request: Call[Any]) -> Redaction:
     """Redacts with the arguments of the command, because a success deletes the stored ones."""
     hook = load_hook(app.config)
     return Redaction.of_call(app._runtime, hook, request.task.name, request.args, request.kwargs)
+
+
+def _repr(redaction: Redaction, value: object) -> str:
+    return redaction.printed("result", repr(value)) or PRINTED_ARGUMENTS
 
 
 def _result_text(app: App, redaction: Redaction, result: Payload) -> str:

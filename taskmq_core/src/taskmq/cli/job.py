@@ -20,7 +20,7 @@ from taskmq.codec.payload_references import OFFLOADED
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.jobs.envelope import SHORTENED, Envelope, try_load
 from taskmq.records import JobRecord
-from taskmq.transport.documents.added_jobs import has_only_added_ids
+from taskmq.transport.documents.added_jobs import is_stand_in
 
 from .offloaded import shown_envelope, shown_result
 from .output import Printer
@@ -163,7 +163,7 @@ def _revoked(job: JobRecord, instant: Callable[[float | None], str]) -> str:
 
 
 def _arguments(envelope: Envelope | None, name: str) -> str:
-    if envelope is None or envelope.codec == OFFLOADED or has_only_added_ids(envelope):
+    if envelope is None or envelope.codec == OFFLOADED or is_stand_in(envelope):
         return ""
     if envelope.codec == ENCRYPTED:
         return "(encrypted)"

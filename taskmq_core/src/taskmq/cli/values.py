@@ -56,7 +56,7 @@ def parse_instant(
 def payload_text(payload: Payload) -> str:
     """JSON text unchanged; for other codecs, only the size."""
     if payload.codec in BUILT_IN:
-        return payload.data.decode(errors="backslashreplace")
+        return payload.data.decode(errors="backslashreplace").rstrip()
     if payload.codec == ENCRYPTED:
         return "(encrypted)"
     if payload.codec == SKIPPED:

@@ -48,6 +48,7 @@ from .interruption import interrupted_settlement
 from .job_events import JobEvents
 from .log_interception import intercept_records
 from .outcomes import OutcomeResolver, state_after
+from .secret_screen import SecretScreen
 from .task_hooks import call_hook, has_async_hooks
 from .unsuitable_tasks import Refusal
 
@@ -102,6 +103,7 @@ class Executor:
         self._in_thread = ThreadCaller(interrupt)
         self._clock = runtime.clock
         self._outcomes = OutcomeResolver(runtime)
+        self._secret_screen = SecretScreen(runtime)
         self._emitter = runtime.emitter
         self._events = JobEvents(runtime, worker)
         self._middleware = runtime.middleware
@@ -252,6 +254,9 @@ class Executor:
         settlement = self._outcomes.on_result(
             result, attempt.delivery, envelope, attempt.task, context
         )
+        screen = self._secret_screen
+        if type(settlement) is Ack and screen.passes(context, attempt.args, settlement.result):
+            settlement = await caller.call_blocking(_with_secrets, settlement, context)
         offload = self._offload
         if offload and isinstance(settlement, Ack) and offload.is_large(settlement.result):
             settlement = await caller.call_blocking(self._offload_result, settlement, envelope)
@@ -352,6 +357,8 @@ class Executor:
             settlement = self._outcomes.on_result(ending, delivery, envelope, task, context)
         finally:
             context.delayed_hooks = delayed
+        if type(settlement) is Ack:
+            settlement = _with_secrets(settlement, context)
         return self._offload_result(settlement, envelope)
 
     def recover(self, delivery: Delivery, cause: BaseException, since: float) -> Settlement | None:
@@ -457,6 +464,12 @@ def internal_error_outcome(delivery: Delivery, error: BaseException) -> Outcome:
         "job %s was interrupted by an internal error", delivery.job_id, exc_info=error
     )
     return Outcome(Nack(delivery, detail=f"{type(error).__name__}: {error}"))
+
+
+def _with_secrets(ack: Ack, context: TaskContext) -> Ack:
+    from .run_secrets import with_repeated_secrets  # most jobs never need it
+
+    return ack if context._runtime.is_eager else with_repeated_secrets(ack, context)
 
 
 def _unfinished(envelope: Envelope) -> BaseException:

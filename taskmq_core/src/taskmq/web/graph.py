@@ -13,6 +13,7 @@ from taskmq.admin.jobs import dependencies_of
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq.jobs.ids import origin_of
 from taskmq.records import JobRecord
+from taskmq.transport.documents.added_jobs import lost_envelope
 from taskmq.transport.documents.workflow_plans import Plan
 
 __all__ = ["Box", "Edge", "Graph", "graph_of"]
@@ -114,7 +115,7 @@ def _nodes(plan: Plan, jobs: Sequence[JobRecord]) -> dict[str, _Node]:
         after, inferred = dependencies_of(job), False
         if not after and origin_of(job.id) != job.id:
             after = [origin_of(job.id)]
-        elif not job.envelope and job.deliveries == 1 and job.visible_at > job.enqueued_at:
+        elif lost_envelope(job) and job.deliveries == 1 and job.visible_at > job.enqueued_at:
             # A success loses its envelope, but it became visible when its last dependency ended.
             place = bisect_right(ended, job.visible_at, key=lambda each: each[0])
             earlier = [job_id for _, job_id in ended[max(0, place - 2) : place] if job_id != job.id]
@@ -137,7 +138,7 @@ def _link_added_jobs(nodes: dict[str, _Node], jobs: Sequence[JobRecord], planned
         stored_together: dict[float, list[JobRecord]] = {}
         for job in members:
             siblings = stored_together.setdefault(job.enqueued_at, [])
-            if job.id in results and not job.envelope:  # its success has deleted its dependencies
+            if job.id in results and lost_envelope(job):  # its success has deleted its dependencies
                 inputs = [e.id for e in siblings if (e.finished_at or inf) <= job.visible_at]
                 after = inputs or nodes[job.id].after
                 is_inferred = bool(inputs) and job.task != COLLECT

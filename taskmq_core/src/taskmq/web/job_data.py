@@ -24,7 +24,7 @@ from taskmq.jobs.envelope import SHORTENED, load
 from taskmq.records import JobRecord
 from taskmq.schedule import Schedule
 from taskmq.states import JobState
-from taskmq.transport.documents.added_jobs import has_only_added_ids
+from taskmq.transport.documents.added_jobs import is_stand_in
 from taskmq.transport.event_source import TEXT
 
 __all__ = ["JobData", "Redact", "Value", "error_kind"]
@@ -60,7 +60,7 @@ class JobData(JobRows):
             return dict.fromkeys(names, Value(note=NOT_KEPT))
         try:
             envelope = load(job.envelope)
-            if has_only_added_ids(envelope):
+            if is_stand_in(envelope):
                 return dict.fromkeys(names, Value(note=NOT_KEPT))
             if envelope.codec == OFFLOADED:
                 envelope = self._runtime.fetch(envelope)

@@ -18,6 +18,7 @@ from typing import Any
 from taskmq.codec import Payload
 from taskmq.errors import ConfigError, StoreFull, TransportError, TransportUnavailable
 from taskmq.transport import Ack, Settlement
+from taskmq.transport.documents.repeated_secrets import flagged, repeated_in
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.errors import FAILURES, translate
 from taskmq.transports.redis.links import ServerLink
@@ -113,6 +114,8 @@ class ResultWriter:
                 self._store.forget(old)
 
     def _settlement(self, ack: Ack, result: Payload | None, *, is_duplicate: bool) -> Ack:
+        if (repeated := repeated_in(ack.envelope)) and repeated.texts:  # the backend lacks them
+            return Ack(ack.delivery, flagged(result), ack.spawn, ack.envelope)
         if is_duplicate and not ack.spawn and self._recent:
             is_small = result is None or len(result.data) <= MAX_RECENT_BYTES
             if not (is_small and self._recent.admit(ack.delivery.job_id)):
@@ -120,7 +123,7 @@ class ResultWriter:
                     result = Unrecorded(result.codec, result.data)
                 else:  # a message, whose job has no dependents
                     result = NO_RECORD
-        return Ack(ack.delivery, result, ack.spawn)
+        return Ack(ack.delivery, result, ack.spawn, ack.envelope if repeated else b"")
 
     def _write(self, records: Sequence[BackendRecord]) -> bool:
         """Whether the backend has the records. After an outage the worker settles them again."""

@@ -23,22 +23,26 @@ from taskmq.jobs import kept_arguments
 from taskmq.jobs.argument_reprs import REPR_KEYS, reprs_of
 from taskmq.jobs.envelope import SHORTENED, Envelope, load
 from taskmq.records import JobRecord
-from taskmq.transport.documents.added_jobs import has_only_added_ids
+from taskmq.states import JobState
+from taskmq.transport.documents.added_jobs import is_stand_in
+from taskmq.transport.documents.repeated_secrets import RepeatedSecrets, repeated_by, repeated_in
 from taskmq.transport.event_source import TEXT, UNKNOWN
 
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
 
+from .by_name import NameMasking
 from .declared_parameters import StoreOwner, parameters_for_display
 from .mapped_calls import ITEMS, MAPPING_TASKS, mask_items
-from .names import NameMasking, SecretNames
-from .parameters import Parameters, all_parameter_names
+from .names import SecretNames
+from .parameters import UNNAMED, Parameters, all_parameter_names
 from .reprs import Printed, hides_values, mask_omitted, mask_printed
 from .secrets import MASK, Secrets, credentials_in, leaves
 
 __all__ = [
     "ARGUMENTS",
     "HOOK_FAILED",
+    "HOOK_RULE",
     "JSON_CODECS",
     "NOT_JSON",
     "JobSecrets",
@@ -65,6 +69,7 @@ DJANGO_RESULT = {"return_value", *ARGUMENTS}
 MAX_CREDENTIALS = 20
 """So many credentials of URL arguments are also looked for outside URLs. Each costs a search."""
 HOOK_FAILED = "(hidden: the redaction hook failed)"
+HOOK_RULE = "(hook)"
 NOT_JSON = "(hidden: only JSON can be redacted)"
 TOO_DEEP = "(hidden: nested too deeply to be masked)"
 
@@ -106,7 +111,7 @@ class JobSecrets:
         """With offloaded arguments loaded."""
         try:
             envelope = load(self._job.envelope)
-            if has_only_added_ids(envelope):
+            if is_stand_in(envelope):
                 return None
             return self._runtime.fetch(envelope) if envelope.codec == OFFLOADED else envelope
         except TaskmqError:  # deleted after a success, damaged, or out of reach
@@ -143,6 +148,16 @@ class JobSecrets:
         return self._hook is not None or bool(self._secret_parameters)
 
     @cached_property
+    def rules(self) -> set[str]:
+        """The known reasons to expect secrets: parameter names, and the hook."""
+        return (self._secret_parameters - {UNNAMED}) | ({HOOK_RULE} if self._hook else set())
+
+    @cached_property
+    def repeated(self) -> RepeatedSecrets | None:
+        """What the worker found when the job succeeded."""
+        return repeated_in(self._job.envelope)
+
+    @cached_property
     def are_missing_from_events(self) -> bool:
         """Whether the job is known from events that may have left out a secret."""
         if self.envelope is None or self.envelope.codec != TEXT:
@@ -164,10 +179,12 @@ class JobSecrets:
 
     @cached_property
     def all(self) -> Secrets:
-        """`own`, the credentials of URL arguments, and the secrets among the results that a
-        workflow passes in."""
+        """`own`, the credentials of URL arguments, the secrets among the results that a workflow
+        passes in, and those that the job has repeated before its arguments were deleted."""
         texts = [each.text for each in self.printed.values()]
         others = {*self._in_urls([*self.arguments.values(), texts]), *self._in_inputs()}
+        if self._job.state is JobState.SUCCEEDED:
+            others |= repeated_by(self._runtime.transport, [self._job])
         return Secrets(self._own_values | others, self.names) if others else self.own
 
     @cached_property
@@ -303,6 +320,8 @@ class JobSecrets:
         after = () if self.envelope is None else self.envelope.after
         inputs = [each for each in after if each.into is not None]
         sources = self._runtime.transport.get([each.job for each in inputs]) if inputs else []
+        if sources:
+            yield from repeated_by(self._runtime.transport, sources)
         masking = NameMasking(self._parameters_of, self.names)
         for dependency, source in zip(inputs, sources, strict=True):
             if source is None or source.result is None:

@@ -25,7 +25,10 @@ from taskmq.jobs.envelope import SHORTENED, Envelope, load
 from taskmq.jobs.limits import Limit
 from taskmq.records import JobRecord
 from taskmq.states import JobState
+from taskmq.transport import keeps_jobs
+from taskmq.transport.documents.added_jobs import is_stand_in
 from taskmq.transport.documents.progress import Report
+from taskmq.transport.documents.repeated_secrets import REPEATED
 from taskmq.transport.event_source import TEXT
 
 from .declared_parameters import parameters_for_display
@@ -33,6 +36,7 @@ from .edits import refuse_masks, with_stored_secrets
 from .job_secrets import (
     ARGUMENTS,
     HOOK_FAILED,
+    HOOK_RULE,
     JSON_CODECS,
     NOT_JSON,
     TOO_DEEP,
@@ -129,7 +133,25 @@ class Redaction:
     @property
     def lacks_secrets(self) -> bool:
         """Whether the job may have had secrets, but its arguments are gone."""
-        return self._secrets.are_expected and not self.has_arguments
+        repeated = self._secrets.repeated
+        if repeated is not None and repeated.has_secrets:
+            return not self.has_arguments
+        return self.lacks_repeated_secrets
+
+    @property
+    def lacks_repeated_secrets(self) -> bool:
+        """Whether its steps and its output may have secrets that `secrets` lacks."""
+        repeated = self._secrets.repeated
+        if self.has_arguments:
+            return False
+        if repeated is None:
+            return self._secrets.are_expected
+        return repeated.rules is None or not self._secrets.rules.issubset(repeated.rules)
+
+    @property
+    def rules(self) -> set[str]:
+        """See `JobSecrets.rules`."""
+        return self._secrets.rules
 
     @property
     def secrets(self) -> Secrets:
@@ -154,8 +176,17 @@ class Redaction:
             return PRINTED_ARGUMENTS
         if field == "result" and is_django_result(value):
             value = {**value, **{n: self._secrets.masked(n, value[n]) for n in ARGUMENTS}}
+        if field == "result" and self._is_only_in_backend and _has_text(value):
+            return NO_ARGUMENTS
         secrets = self._secrets.own if field in ARGUMENTS else self._secrets.all
         return _without(secrets, self._secrets.masked(field, value))
+
+    @property
+    def _is_only_in_backend(self) -> bool:
+        """Without a job store, a worker cannot say which secrets a Celery task has returned."""
+        is_unknown = self._job.state is JobState.SUCCEEDED and self.lacks_repeated_secrets
+        has_secret_parameter = is_unknown and bool(self.rules - {HOOK_RULE})
+        return has_secret_parameter and not keeps_jobs(self._runtime.transport)
 
     def argument(self, field: str) -> Any:
         """The job's ``args`` or ``kwargs``, as they may be shown."""
@@ -288,6 +319,8 @@ class Redaction:
     def _unreadable_envelope(self) -> bytes:
         with suppress(MessageError):  # its arguments are offloaded, and out of reach
             envelope = self._with_keys(load(self._job.envelope))
+            if is_stand_in(envelope) and envelope.headers.keys() == {REPEATED}:
+                return b""
             return msgspec.json.encode(replace(envelope, headers=self._headers(envelope.headers)))
         if self._secrets.are_expected:
             return b""
@@ -328,7 +361,7 @@ class Redaction:
             return {}
         if ENCODED_BODY in headers and (self._secrets.are_expected or self._secrets.has_reprs):
             headers = {**headers, ENCODED_BODY: NOT_JSON}
-        shown = self.details(headers)
+        shown = self.details({name: each for name, each in headers.items() if name != REPEATED})
         return shown if isinstance(shown, dict) else {}
 
 
@@ -354,6 +387,12 @@ def _without(secrets: Secrets, value: Any) -> Any:
         return secrets.mask_value(value)
     except RecursionError:
         return TOO_DEEP
+
+
+def _has_text(value: Any) -> bool:
+    if isinstance(value, (dict, list)):
+        return any(map(_has_text, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, str) and value != ""
 
 
 def _as_json(value: Any) -> Payload:

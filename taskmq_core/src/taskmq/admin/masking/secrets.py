@@ -35,6 +35,8 @@ class Secrets:
     def __init__(self, texts: Iterable[str], names: Container[str] = ()) -> None:
         self._names = names
         self.texts: set[str] = set()
+        self.masked: set[str] | None = None
+        """If it is a set, each part of a secret that is masked is added to it."""
         self._forms: dict[str, list[str]] = {}
         self._whole, self._starts, self._ends = _Index(), _Index(), _Index()
         self.add(texts)
@@ -64,11 +66,15 @@ class Secrets:
             return [self.mask_value(item) for item in value]
         if isinstance(value, str):
             return self.mask(value)
-        return MASK if type(value) in NUMBERS and str(value) in self._forms else value
+        is_secret = type(value) in NUMBERS and str(value) in self._forms
+        return self._mask_for(str(value)) if is_secret else value
 
     def mask(self, text: str) -> str:
         """``text`` with `MASK` in place of each secret. All output passes through here."""
-        spans = [*credential_spans(text, self._names), *self._known_spans(text)]
+        known = list(self._known_spans(text))
+        if self.masked is not None:
+            self.masked.update(text[start:end] for start, end in known)
+        spans = [*credential_spans(text, self._names), *known]
         parts, position = [], 0
         for start, end in sorted(spans):
             if start >= position:
@@ -80,10 +86,20 @@ class Secrets:
         """Mask the parts of secrets that are too short for `mask`, at both ends of an excerpt."""
         for size in range(MIN_PART_LENGTH - 1, MIN_SECRET_LENGTH - 1, -1):
             if len(text) >= size and any(each.startswith(text[-size:]) for each in self.texts):
-                text = text[:-size] + MASK
+                text = text[:-size] + self._mask_for(text[-size:])
             if len(text) >= size and any(each.endswith(text[:size]) for each in self.texts):
-                text = MASK + text[size:]
+                text = self._mask_for(text[:size]) + text[size:]
         return text
+
+    def repeated(self) -> list[str]:
+        """`masked`, and the secrets whose quoted forms are in it."""
+        masked = self.masked or set()
+        return sorted({*masked, *(x for x in self.texts if not masked.isdisjoint(_forms_of(x)))})
+
+    def _mask_for(self, part: str) -> str:
+        if self.masked is not None:
+            self.masked.add(part)
+        return MASK
 
     def _known_spans(self, text: str) -> Iterator[Span]:
         found = [form for _, forms in self._whole.found_in(text) for form in forms]

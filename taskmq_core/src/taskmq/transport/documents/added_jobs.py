@@ -17,13 +17,17 @@ from taskmq.records import JobRecord
 from taskmq.transport import Ack, Transport
 from taskmq.transport.job_states import states_of
 
+from .repeated_secrets import REPEATED
+
 __all__ = [
     "ADDED",
     "added_ids",
     "added_jobs",
     "extension_of",
-    "has_only_added_ids",
+    "is_stand_in",
+    "lost_envelope",
     "with_added_ids",
+    "with_kept_headers",
 ]
 
 ADDED = "taskmq.added"
@@ -37,24 +41,37 @@ def added_ids(envelope: Envelope) -> list[str]:
     return [each for each in ids if isinstance(each, str)] if isinstance(ids, list) else []
 
 
-def has_only_added_ids(envelope: Envelope) -> bool:
+def is_stand_in(envelope: Envelope) -> bool:
     """Whether the envelope stands in for one that was deleted with its job's success."""
-    return ADDED in envelope.headers and envelope.args == NOT_KEPT
+    return envelope.args == NOT_KEPT and (ADDED in envelope.headers or REPEATED in envelope.headers)
+
+
+def lost_envelope(job: JobRecord) -> bool:
+    """Whether the job's success has deleted its envelope."""
+    envelope = try_load(job.envelope) if job.envelope else None
+    return not job.envelope or (envelope is not None and is_stand_in(envelope))
 
 
 def with_added_ids(ack: Ack, envelope: Envelope, keep_arguments: int) -> Ack:
     """An ack that keeps the ids with the job's record."""
+    ends = added_ids(envelope)
+    headers: dict[str, object] = {ADDED: [*ends, *(job.envelope.id for job in ack.spawn)]}
+    if ends:
+        headers[OTHER_ENDS] = len(ends)
+    return with_kept_headers(ack, envelope, keep_arguments, headers)
+
+
+def with_kept_headers(
+    ack: Ack, envelope: Envelope, keep_arguments: int, headers: dict[str, object]
+) -> Ack:
+    """An ack that adds the headers to its kept envelope, or to a stand-in."""
     kept = with_kept_arguments(ack, keep_arguments) if keep_arguments else ack
     if isinstance(kept, Ack) and kept.envelope:
         base = load(kept.envelope)
     else:
         base = Envelope(v=envelope.v, id=envelope.id, task=envelope.task, queue=envelope.queue)
         base = without_arguments(replace(base, workflow=envelope.workflow))
-    ends = added_ids(envelope)
-    headers = {**base.headers, ADDED: [*ends, *(job.envelope.id for job in ack.spawn)]}
-    if ends:
-        headers[OTHER_ENDS] = len(ends)
-    return replace(ack, envelope=msgspec.json.encode(replace(base, headers=headers)))
+    return replace(ack, envelope=msgspec.json.encode(replace(base, headers=base.headers | headers)))
 
 
 def added_jobs(store: Transport, jobs: Iterable[JobRecord | None]) -> list[JobRecord]:

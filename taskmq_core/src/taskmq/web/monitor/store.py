@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from taskmq.admin.jobs import is_tombstone
+from taskmq.jobs.envelope import try_load
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Transport
+from taskmq.transport.documents.added_jobs import lost_envelope
 from taskmq.transport.scans import JobScan, ScanPage, scan_of
 from taskmq.transport.wrappers import ForwardingTransport
 
@@ -55,5 +58,9 @@ class CompletedStore(ForwardingTransport):
         return self._with_envelope(stored)
 
     def _with_envelope(self, stored: JobRecord) -> JobRecord:
-        observed = None if stored.envelope else self._state.get([stored.id])[0]
-        return stored if observed is None else replace(stored, envelope=observed.envelope)
+        observed = self._state.get([stored.id])[0] if lost_envelope(stored) else None
+        if observed is None or (envelope := try_load(observed.envelope)) is None:
+            return stored
+        if kept := try_load(stored.envelope):
+            envelope = replace(envelope, headers=envelope.headers | kept.headers)
+        return replace(stored, envelope=msgspec.json.encode(envelope))

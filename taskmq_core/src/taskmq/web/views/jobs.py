@@ -11,6 +11,7 @@ import msgspec
 from taskmq.admin.blockers import blocked_by_letters, blockers_of
 from taskmq.admin.bulk import fingerprint
 from taskmq.admin.diagnosis import Situation, blocking, diagnose
+from taskmq.admin.job_output import shown_output
 from taskmq.admin.jobs import MAX_TESTED, SearchPage, search, situation_of
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import why_not_run_now
@@ -24,7 +25,6 @@ from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
 from taskmq.web.job_lists import rows_of
 from taskmq.web.job_lookup import find_job
-from taskmq.web.job_output import shown_output
 from taskmq.web.job_search import is_task_name, page_of_jobs
 from taskmq.web.new_jobs import why_not_run_again
 from taskmq.web.state_tabs import state_tabs

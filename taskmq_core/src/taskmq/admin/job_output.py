@@ -7,12 +7,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import groupby
 
-from taskmq.admin.masking.redaction import JSON_CODECS, Redaction
 from taskmq.errors import DecodeError, DecryptionError
 from taskmq.transport import Transport
 from taskmq.transport.documents import output_batches
 from taskmq.transport.documents.output_batches import Batch, EncodedChunk
 from taskmq.transport.output import output_of
+
+from .masking.redaction import JSON_CODECS, Redaction
 
 __all__ = ["ShownOutput", "ShownRun", "shown_output"]
 
@@ -48,7 +49,7 @@ def shown_output(store: Transport, job_id: str, redaction: Redaction) -> ShownOu
         return ShownOutput([], "The stored output is damaged.")
     if not batches:
         return None
-    if redaction.lacks_secrets:
+    if redaction.lacks_repeated_secrets:
         return ShownOutput([], "Hidden: it may repeat arguments that are no longer stored.")
     runs = [
         ShownRun(run, attempt, _text((each for one in own for each in one.chunks), redaction))
