@@ -138,6 +138,6 @@ def test_no_job_stops_the_others(url, seed):
         assert len(records) > 150
         assert [record for record in records if record.state == "RUNNING"] == []
         reasons = {record.dead_reason for record in app.dead_letters.list()}
-        assert {"rejected", "error", "result_too_large", "unencodable_result"} <= reasons
+        assert {"rejected", "error"} <= reasons
         assert "settlement_refused" not in reasons
         assert all(isinstance(reason, str) for reason in reasons)

@@ -181,6 +181,12 @@ def _metrics_server(config: "Config", stack: "_ExitStack") -> "_WorkerHook | Non
     return server
 
 
+def _workflow_handle(app: "App", workflow_id: str | None, members: list[str] | None) -> object:
+    from .workflow.handles import workflow_handle
+
+    return workflow_handle(app, workflow_id, members)
+
+
 # Each function imports its part only when the program needs it.
 _extension_points.LOAD_HOOKS.append(_manage_django_connections)
 _extension_points.SENTRY_HOOKS.append(_attach_sentry)
@@ -188,6 +194,7 @@ _extension_points.NAMED_SINKS["otel"] = _otel_sink
 _extension_points.RUN_HOOKS.append(_metrics_server)
 _extension_points.EAGER_MODE.append(_start_eager_mode)
 _extension_points.SCHEDULER.append(_embed_scheduler)
+_extension_points.WORKFLOW_HANDLE.append(_workflow_handle)
 
 _EXPORTS = {
     "admin.dead_letters": ("DeadLetterBox",),

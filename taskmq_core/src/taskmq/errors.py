@@ -59,6 +59,7 @@ __all__ = [
     "UnknownSchedule",
     "UnknownTask",
     "UnknownWorkflow",
+    "UnstorableResult",
     "UnsupportedJob",
     "UnsupportedVersion",
     "WorkerLost",
@@ -273,6 +274,15 @@ class RemoteError(ResultError):
     def __str__(self) -> str:
         text = f"{self.type}: {self.message}" if self.message else self.type
         return f"{text}\n\n{self.traceback.rstrip()}" if self.traceback else text
+
+
+class UnstorableResult(ResultError, DecodeError):
+    """A job's result, or a chunk of its output, was too large or could not be encoded.
+
+    The job has not failed for that. For a chunk, pass ``cursor`` as ``after`` to read on.
+    """
+
+    cursor: str | None = None
 
 
 class JobExpired(ResultError):

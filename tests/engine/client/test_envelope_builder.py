@@ -1,5 +1,7 @@
 """Calls become envelopes, many at once as one by one; what they share is found once."""
 
+from pathlib import PurePath
+
 import msgspec
 import pytest
 
@@ -8,7 +10,6 @@ from taskmq.call import Call, Options
 from taskmq.errors import EncodeError
 from taskmq.jobs.envelope import OWN, Dependency, Envelope, Sealed, load
 from taskmq.jobs.limits import Capacity
-from taskmq.states import JobState
 
 pytestmark = pytest.mark.unit
 
@@ -121,7 +122,7 @@ def test_a_bad_call_raises_the_same_error_in_a_batch_as_alone() -> None:
         return alone.type, str(alone.value)
 
     assert error_of(object())[1].startswith("argument 'args': cannot encode a builtins.object")
-    assert "would arrive as a str" in error_of([1.0, JobState.QUEUED])[1]
+    assert "would arrive as a str" in error_of([1.0, PurePath("a")])[1]
     assert error_of("x" * 300)[0] is MessageTooLarge
     bad = {"headers": {"x": float("inf")}}
     with pytest.raises(EncodeError, match="cannot encode inf"):

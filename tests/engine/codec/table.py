@@ -11,6 +11,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
 from typing import Annotated, Any, Literal, NamedTuple, NewType, Protocol, TypedDict
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
@@ -22,6 +23,8 @@ from django.utils.functional import Promise, lazystr
 from django.utils.safestring import SafeString
 
 NOON = dt.datetime(2020, 1, 31, 12, tzinfo=dt.timezone.utc)
+REPEATED = dt.datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Paris"))
+SKIPPED = dt.datetime(2030, 3, 31, 2, 30, tzinfo=ZoneInfo("Europe/Paris"))
 DAY = dt.timedelta(days=1)
 ID = uuid.UUID("9f0c2f0e-6a52-4c0b-8d53-1f6b7a1d2c3e")
 URL = pydantic.HttpUrl("https://shop.example/a?b=1")
@@ -99,6 +102,19 @@ class Tagged(msgspec.Struct):
 class Hook(pydantic.BaseModel):
     url: pydantic.HttpUrl
     wait: dt.timedelta
+
+
+class Visit(pydantic.BaseModel, strict=True):
+    at: pydantic.AwareDatetime
+    colour: Colour
+    seats: tuple[int, int]
+    url: pydantic.HttpUrl
+    note: str | None = None
+
+
+class Shift(msgspec.Struct):
+    start: dt.datetime
+    pay: Decimal
 
 
 class Cat(pydantic.BaseModel):
@@ -194,11 +210,29 @@ if sys.version_info >= (3, 15):
         "frozen dict with infinity": (frozendict[str, float], frozendict(a=float("inf"))),
     }
 
+ZONED = {
+    "datetime": (dt.datetime, REPEATED),
+    "skipped hour": (dt.datetime, SKIPPED),
+    "optional": (dt.datetime | None, REPEATED),
+    "list": (list[dt.datetime], [NOON, REPEATED]),
+    "set": (frozenset[dt.datetime], frozenset([REPEATED])),
+    "key": (dict[dt.datetime, Colour], {REPEATED: Colour.RED}),
+    "named tuple": (Point, Point(REPEATED, Path("a"))),
+    "dataclass": (Upload, Upload(Path("a"), REPEATED)),
+    "struct": (Shift, Shift(REPEATED, Decimal("1.10"))),
+    "AwareDatetime": (pydantic.AwareDatetime, REPEATED),
+    "strict model": (Visit, Visit(at=REPEATED, colour=Colour.RED, seats=(1, 2), url=URL)),
+}
+"""Each arrives with its time zone, which ``==`` does not compare."""
+
 SIMPLIFIED = {
     "safe string as str": (str, SafeString("<b>"), "<b>"),
     "lazy text as str": (str, lazystr("Hello"), "Hello"),
     "lazy text in a union": (str | Promise, lazystr("Hello"), "Hello"),
     "choice as str": (str, Size.SMALL, "s"),
+    "subclass or text": (Email | str, Email("a"), "a"),
+    "choice in a literal": (Literal[Size.SMALL], Size.SMALL, "s"),
+    "choice under Any": (Note, Note(Path("a"), {Size.SMALL}), Note(Path("a"), {"s"})),
     "int subclass as int": (int, Cents(5), 5),
     "numpy as int": (list[int], [np.int32(5)], [5]),
     "numpy as float": (dict[str, float], {"a": np.float64(0.5)}, {"a": 0.5}),
@@ -216,14 +250,12 @@ SIMPLIFIED = {
 
 REFUSED = {
     "path or text": (Path | str, Path("a"), "would arrive as a str.*one type"),
-    "subclass or text": (Email | str, Email("a"), "would arrive as a str"),
     "text as safe HTML": (SafeString, "<script>", "would arrive as a SafeString"),
     "look-alike models": (Cat | Dog, Dog(name="Rex"), "a Dog would arrive as a Cat"),
     "nested iterable": (list[Iterable[Path]], [[Path("a")]], "would arrive as a str"),
     "datetime as date": (dt.date, NOON, "could not convert"),
     "fraction as int subclass": (Cents, 2.5, "a Cents cannot be made from a float"),
     "subclass with state": (Price, Price(5, "USD"), "a Price would lose its attributes"),
-    "choice in a literal": (Literal[Size.SMALL], Size.SMALL, "a Size would arrive as a str"),
     "any model": (pydantic.BaseModel, Cat(name="Tom"), "a Cat would arrive as a dict"),
     "path beside Any": (Path | dict, Path("a"), "would arrive as a str"),
     "protocol": (Named, Person("Ann"), "a Person would arrive as a dict"),

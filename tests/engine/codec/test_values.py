@@ -13,12 +13,12 @@ import sqlmodel
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config
-from taskmq.errors import EncodeError, TaskmqError
+from taskmq.errors import EncodeError, UnstorableResult
 from taskmq.streams import Streams
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow
 
-from .table import HERO, REFUSED, RESTORED, SIMPLIFIED, Email, Hero, shape
+from .table import HERO, REFUSED, RESTORED, SIMPLIFIED, ZONED, Email, Hero, shape
 
 SEED = 38
 
@@ -61,6 +61,12 @@ def test_a_value_arrives_as_it_was_sent(app, name):
     assert list(map(shape, arrivals(app, hint, value))) == [shape(value)] * 6
 
 
+@pytest.mark.parametrize("name", ZONED)
+def test_an_annotated_datetime_keeps_its_zone(app, name):
+    hint, value = ZONED[name]
+    assert list(map(repr, arrivals(app, hint, value))) == [repr(value)] * 6
+
+
 @pytest.mark.parametrize("name", SIMPLIFIED)
 def test_a_value_arrives_as_its_annotated_type(app, name):
     hint, value, expected = SIMPLIFIED[name]
@@ -77,11 +83,12 @@ def test_a_value_that_would_change_is_refused_with_advice(app, name):
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_a_result_that_would_change_fails_its_job(app, name):
+def test_a_result_that_would_change_is_an_error_for_its_reader(app, name):
     hint, value, _ = REFUSED[name]
     result = app.task(name="give")(annotated(lambda: value, **{"return": hint})).delay()
     work(app)
-    with pytest.raises(TaskmqError, match="EncodeError: the result of give"):
+    assert result.successful()
+    with pytest.raises(UnstorableResult, match="the result of give was not stored"):
         result.get(PATIENCE)
 
 

@@ -7,14 +7,17 @@ import logging
 from collections import OrderedDict
 from dataclasses import dataclass
 from decimal import Decimal
+from http import HTTPStatus
 from pathlib import PurePosixPath
 from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import numpy as np
 import pytest
 from django.utils.functional import lazystr
 from django.utils.safestring import SafeString
+from markupsafe import Markup
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, TaskmqError, batch, current_task
@@ -29,7 +32,7 @@ from taskmq.tasks.middleware import Middleware
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow, chain
 
-from .table import Colour, Email, Person, Size
+from .table import Access, Colour, Email, Person, Size
 
 pytestmark = pytest.mark.unit
 
@@ -87,20 +90,42 @@ def test_a_datetime_keeps_its_zone_and_the_repeated_hour(app):
     assert outcome(task_of(app).delay(moment)) == repr(moment)
 
 
-@pytest.mark.parametrize("text", [lazystr("Hello"), SafeString("Hello")])
-def test_djangos_lazy_and_rendered_text_arrives_as_text(app, text):
-    assert outcome(task_of(app).delay({"body": text})) == repr({"body": "Hello"})
+@pytest.mark.parametrize("hint", [None, dict, dict[str, Any]])
+@pytest.mark.parametrize(
+    ("value", "plain"),
+    [
+        *[(kind("s"), "s") for kind in (lazystr, SafeString, Markup, Email, Size)],
+        (HTTPStatus.OK, 200),
+        (Access.READ | Access.WRITE, 3),
+        (np.float64("inf"), float("inf")),
+        (np.int64(7), 7),
+    ],
+)
+def test_a_subclass_of_text_or_a_number_arrives_as_its_plain_value(app, hint, value, plain):
+    def nested(each):
+        return {"list": [each], "set": {each}, "key": {each: each}}
+
+    give = app.task(name="give")(lambda: nested(value))
+    assert outcome(task_of(app, hint).delay(nested(value))) == repr(nested(plain))
+    assert repr(outcome(give.delay())) == repr(nested(plain))
+
+
+def test_an_annotated_choice_is_text_for_a_parameter_without_an_annotation(app):
+    @app.task
+    def size() -> Size:
+        return Size.SMALL
+
+    assert outcome(chain(size.call(), task_of(app).partial()).submit()) == "'s'"
 
 
 @pytest.mark.parametrize(
     ("value", "advice"),
     [
         (Colour.RED, "a Colour would arrive as an int. Annotate the parameter as Colour,"),
-        (Size.SMALL, "a Size would arrive as a str. Annotate the parameter as Size,"),
-        ([Email("a")], r"as list\[Email\],"),
+        ([Colour.RED], r"as list\[Colour\],"),
         ({"a": Person("Ann")}, r"a Person would arrive as a dict.* as dict\[str, Person\],"),
         (type("Rows", (list,), {})(), "Annotate the parameter as list,"),
-        ({"a": 1, Size.SMALL: 2}, "a type that names Size"),
+        ({"a": 1, Colour.RED: 2}, "a type that names Colour"),
     ],
 )
 def test_a_value_that_would_change_is_refused_with_the_annotation_to_add(app, value, advice):
@@ -113,8 +138,8 @@ def test_a_value_that_would_change_is_refused_with_the_annotation_to_add(app, va
 def test_an_open_annotation_keeps_standard_types_and_refuses_an_enum(app, hint):
     show = task_of(app, hint)
     assert outcome(show.delay({"day": [DAY]})) == repr({"day": [DAY]})
-    with pytest.raises(EncodeError, match="a Size would arrive as a str"):
-        show.delay({"size": Size.SMALL})
+    with pytest.raises(EncodeError, match="a Colour would arrive as an int"):
+        show.delay({"colour": Colour.RED})
 
 
 def test_a_str_annotation_asks_for_the_text_of_a_value_but_not_of_bytes(app):
@@ -163,7 +188,7 @@ def test_a_dataclass_subclass_is_refused(app):
 
 def test_a_result_is_a_dict_for_a_record_and_an_error_for_an_enum(app):
     assert outcome(app.task(name="who")(lambda: Person(DAY)).delay()) == {"name": DAY}
-    with pytest.raises(TaskmqError, match=r"the result of colour: .* function's result as Colour"):
+    with pytest.raises(TaskmqError, match=r"the result of colour .* function's result as Colour"):
         outcome(app.task(name="colour")(lambda: Colour.RED).delay())
 
 

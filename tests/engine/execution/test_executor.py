@@ -143,14 +143,6 @@ def test_none_is_a_value_too() -> None:
     assert settlement.result == Payload("json", b"null")
 
 
-def test_an_unencodable_result_is_a_dead_letter_at_once() -> None:
-    bench = Bench(lambda: object(), retry=Retry())
-    settlement = bench.run()
-    assert isinstance(settlement, DeadLetter)
-    assert settlement.reason == "unencodable_result"
-    assert "cannot encode a builtins.object" in settlement.failure.message
-
-
 def test_the_task_runtime_is_measured() -> None:
     bench = Bench(lambda: bench.clock.advance(2.5))
     assert bench.executor.execute(bench.delivery()).runtime == 2.5

@@ -219,14 +219,14 @@ def test_nothing_that_is_sent_has_a_secret(tmp_path):
 
 
 ENDINGS = """
-import sentry_sdk, shutil, time
+import asyncio, sentry_sdk, shutil, time
 from taskmq import batch
 from taskmq.jobs.envelope import Sealed
 from taskmq.transport import Reservation
 
 app = App(Config(transport=os.environ["STORE"], park_ttl=0.001, offload_above=1000,
                  payload_store=f"file://{os.getcwd()}/payloads"))
-plain = app.task(name="plain", max_deliveries=1)(lambda text="": object())
+plain = app.task(name="plain", max_deliveries=1)(lambda text="": asyncio.sleep(0))
 die = app.task(name="die", max_deliveries=1)(lambda: os._exit(3))
 die_once = app.task(name="die_once", redeliver_on_crash=False)(lambda: os._exit(3))
 hang = app.task(name="hang")(lambda: time.sleep(60))

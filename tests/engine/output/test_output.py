@@ -22,7 +22,6 @@ from taskmq import (
 )
 from taskmq.errors import (
     DecryptionError,
-    EncodeError,
     JobRevoked,
     MessageTooLarge,
     ReleaseJob,
@@ -294,17 +293,13 @@ def test_a_slow_reader_gets_more_batches_than_one_read_has(app, worker, monkeypa
     assert values(job.output(timeout=0)) == emitted
 
 
-@pytest.mark.parametrize("config", [{"max_output_bytes": 1000, "max_message_bytes": 900}])
+@pytest.mark.parametrize("config", [{"max_output_bytes": 1000}])
 def test_a_refused_chunk_leaves_the_others(app, worker):
     @app.task
     def answer():
         say("a" * 500)
         with pytest.raises(MessageTooLarge, match="max_output_bytes"):
             say("b" * 500)
-        with pytest.raises(MessageTooLarge, match="max_message_bytes"):
-            say("c" * 900)
-        with pytest.raises(EncodeError, match="answer cannot emit"):
-            say(object())
         say("d")
 
     job = answer.delay()

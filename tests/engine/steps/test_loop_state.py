@@ -235,8 +235,10 @@ def test_a_loop_without_a_state_is_refused_with_the_change(result_of, method, op
     def task():
         getattr(current_task(), method)("rows", range(6), **options)
 
-    with pytest.raises(RemoteError, match=rf"Write ctx.{method}\('rows', ..., state=state\)"):
+    with pytest.raises(RemoteError, match=rf"ctx.{method}\('rows', ..., state=state\)") as raised:
         result_of(task)
+    assert 'state["total"] += amount' in raised.value.message
+    assert "state={}" not in raised.value.message
 
 
 @pytest.mark.parametrize("options", [{}, {"chunks": 1}])

@@ -11,7 +11,7 @@ from taskmq.workflow import GroupResult, WorkflowRun, chain, group
 
 pytestmark = pytest.mark.unit
 
-WITHOUT_STORE_CALLS = {"id", "result", "with_timeouts"}
+WITHOUT_STORE_CALLS = {"plan", "id", "result", "with_timeouts"}
 RETURN_ASYNC_ITERATORS = {"aoutput"}
 COVERED_BY = {"wait": "await_finished", "wait_for_record": "aget", "value_of": "aget"}
 

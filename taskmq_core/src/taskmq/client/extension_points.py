@@ -15,12 +15,22 @@ if TYPE_CHECKING:
     from .runtime import Runtime
     from .store_access import EagerMode
 
-__all__ = ["EAGER_MODE", "LOAD_HOOKS", "NAMED_SINKS", "RUN_HOOKS", "SCHEDULER", "SENTRY_HOOKS"]
+__all__ = [
+    "EAGER_MODE",
+    "LOAD_HOOKS",
+    "NAMED_SINKS",
+    "RUN_HOOKS",
+    "SCHEDULER",
+    "SENTRY_HOOKS",
+    "WORKFLOW_HANDLE",
+]
 
 EAGER_MODE: list[Callable[[Runtime], EagerMode]] = []
 """Its one entry starts eager mode. That needs the executor, which stands on the app."""
 SCHEDULER: list[Callable[[App, ExitStack], WorkerHook]] = []
 """Its one entry creates the hook that runs schedules in a worker, until the stack is closed."""
+WORKFLOW_HANDLE: list[Callable[[App, str | None, list[str] | None], object]] = []
+"""Its one entry makes the handle of a workflow, or of a group if it gets the members' ids."""
 LOAD_HOOKS: list[Callable[[App], None]] = []
 """Called by each `App.load`, after the task modules are imported."""
 SENTRY_HOOKS: list[Callable[[App], bool]] = []

@@ -24,10 +24,11 @@ from taskmq.transport import Delivery, Settlement
 from taskmq.transport.output import output_of
 
 from .capability_checks import check_stored_limits
+from .extension_points import WORKFLOW_HANDLE
 from .foreign_jobs import ForeignJobs
 from .job_limits import stored_call
 from .prepared_submit import PreparedSubmit
-from .results.chain_result import ChainResult
+from .results.chain_result import ChainResult, WorkflowHandle
 from .results.result import Result
 
 if TYPE_CHECKING:
@@ -296,7 +297,11 @@ class FrontEnd:
         return OUTPUT_TTL if envelope.result_ttl == 0 else 0.0
 
     def handle_state(self, value: object) -> list[Any] | None:
-        """Plain data for `handle_from`, if a step's value is the handle of a job in this store."""
+        """Plain data for `handle_from`, if a value is the handle of jobs in this store."""
+        if isinstance(value, WorkflowHandle):
+            app, *ids = value._stored_form()
+            is_here = app is None or app.config.transport == self.app.config.transport
+            return ["workflow", ids] if is_here else None
         if isinstance(value, Result) and value.app.config.transport == self.app.config.transport:
             workflow = [value.workflow] if isinstance(value, ChainResult) else []
             return ["job", value.id, value.created, *workflow]
@@ -304,6 +309,8 @@ class FrontEnd:
 
     def handle_from(self, state: list[Any]) -> object:
         """The reverse of `handle_state`."""
+        if state[0] == "workflow":
+            return WORKFLOW_HANDLE[0](self.app, *state[1])
         _, job_id, created, *workflow = state
         if workflow:
             return ChainResult(self.app, job_id, workflow[0])

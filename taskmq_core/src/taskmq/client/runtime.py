@@ -124,7 +124,9 @@ class Runtime(StoreAccess):
         for each in self.tasks:
             resolve_retry(each, config.retry_policies, must_exist=False)
         if "codecs" not in vars(self):  # Registered types outlive a change of config.
-            self.codecs: CodecRegistry = CodecRegistry(config.serializer, self.plugins.make_codec)
+            self.codecs: CodecRegistry = CodecRegistry(
+                config.serializer, self.plugins.make_codec, lambda s: self.front_end.handle_from(s)
+            )
         self.wants_foreign = config.drain_celery and not config.eager
         self.plugins.load(*config.plugins)
         self.offload: Offload | None = make_offload(config, self.plugins, payloads, cipher, self)

@@ -23,7 +23,7 @@ from .payload_references import OFFLOADED
 from .plain_json import PLAIN_TYPES, is_plain
 from .standard_types import FINITE, FROZEN_DICTS, record_fields
 from .type_adapters import TypeAdapter, TypeAdapters, Unset
-from .typed_values import DECODERS, QUOTED_TAG, Tag, escaped, untagged, with_tagged_text
+from .typed_values import DECODERS, HANDLE, QUOTED_TAG, Tag, escaped, untagged, with_tagged_text
 from .value_writer import CeleryWriter, TaggingWriter, Writer
 
 __all__ = [
@@ -85,14 +85,16 @@ class CodecRegistry:
         self,
         serializer: Literal["msgspec", "json", "typed"] = "msgspec",
         discover: Callable[[str], Codec | None] | None = None,
+        handle_from: Callable[[list[Any]], object] = list,
     ) -> None:
-        """``discover`` looks up a codec that a task or call names but that is not registered."""
+        """``discover`` looks up a codec that a task or call names but that is not registered.
+        ``handle_from`` restores a handle that a job has returned."""
         self.fetch: Callable[[Payload], Payload] | None = None
         """Loads an offloaded payload, if the app has a payload store."""
         self.adapters = TypeAdapters()
         self._discover = discover
         self._types: dict[type, tuple[str, Callable[[Any], Any]]] = {}
-        self._decoders: dict[str, Callable[[Any], Any]] = dict(DECODERS)
+        self._decoders: dict[str, Callable[[Any], Any]] = {**DECODERS, HANDLE: handle_from}
         self._plain_types = PLAIN_TYPES
         self.follows_celery = serializer == "typed"
         """Whether values without an annotation arrive as Celery's JSON delivers them."""

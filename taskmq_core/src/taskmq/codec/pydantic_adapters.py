@@ -167,10 +167,10 @@ def _decode(kind: Any, value: Any) -> Any:
 
 
 def _validate(from_json: Callable[..., Any], from_python: Callable[..., Any], value: Any) -> Any:
-    """Strict models accept dates as text only in JSON mode, which cannot take restored tags."""
+    """Strict models accept JSON's forms only in JSON mode, which cannot take restored tags."""
     if is_plain((value,), PLAIN_TYPES, may_have_nan=False):
         return from_json(json.dumps(value), **VALIDATE)
-    return from_python(value, **VALIDATE)
+    return from_python(value, strict=False, **VALIDATE)
 
 
 def _decoder_for(hint: Any) -> Callable[[Any], Any] | None:

@@ -97,13 +97,13 @@ def plain_scalar(value: Any) -> Any:
 
 
 def builtin_value(value: Any) -> Any:
-    """The built-in value for a library's stand-in: Django's lazy and rendered text, asyncpg's UUID
+    """The built-in value for a `plain_scalar`, an enum that is text or a number, asyncpg's UUID
     and freezegun's dates. Any other value is returned as it is."""
     kind = type(value)
-    if _is_subclass(kind, "django.utils.functional", "Promise"):
-        return plain_scalar(value)
-    if _is_subclass(kind, "django.utils.safestring", "SafeString"):
-        return plain_scalar(value)
+    if issubclass(kind, enum.Enum):
+        return plain_scalar(value.value) if issubclass(kind, SCALARS) else value
+    if (plain := plain_scalar(value)) is not value:
+        return plain
     if _is_subclass(kind, "asyncpg.pgproto.pgproto", "UUID"):
         return UUID(int=value.int)
     if kind.__module__ == "freezegun.api" and isinstance(value, REAL_CLASSES["date"]):

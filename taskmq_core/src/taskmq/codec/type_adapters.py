@@ -81,14 +81,18 @@ class TypeAdapters:
     def has_custom(self) -> bool:
         return bool(self._adapters)
 
+    def custom(self, kind: type) -> TypeAdapter | None:
+        """The adapter that the program has added for a class, if any."""
+        for adapter in self._adapters:
+            if adapter.handles(kind):
+                return adapter
+        return None
+
     def find(self, kind: object) -> TypeAdapter | None:
         """The adapter for a class, if any."""
         if not isinstance(kind, type):
             return None
-        for adapter in self._adapters:
-            if adapter.handles(kind):
-                return adapter
-        if (found := _pydantic_adapter(kind)) is not None:
+        if (found := self.custom(kind) or _pydantic_adapter(kind)) is not None:
             return found
         return next((adapter for adapter in STANDARD if adapter.handles(kind)), None)
 

@@ -13,32 +13,37 @@ import math
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from typing import Any
+from typing import Any, NoReturn
 from uuid import UUID
 
 import msgspec
 
 from taskmq.base.datetime_classes import REAL_CLASSES
-from taskmq.errors import DecodeError, EncodeError
+from taskmq.errors import DecodeError, EncodeError, UnstorableResult
 
 __all__ = [
     "DECODERS",
     "FACTORIES",
+    "HANDLE",
     "QUOTED_TAG",
     "SCALAR_TYPES",
     "TAG",
+    "UNSTORABLE",
     "VALUE",
     "Tag",
     "escaped",
+    "in_zone",
     "json_key",
     "tag_of_dict",
     "tag_of_scalar",
     "tag_of_zoned",
     "untagged",
     "with_tagged_text",
+    "zone_name",
 ]
 
 TAG, VALUE = "$type", "value"
+HANDLE, UNSTORABLE = "$handle", "$unstorable"
 QUOTED_TAG = b'"$type":'
 FACTORIES: dict[Any, str] = {
     None: "none",
@@ -67,12 +72,27 @@ def _base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def _in_zone(parts: list[str]) -> datetime.datetime:
+def zone_name(value: Any) -> str | None:
+    """The name of a datetime's time zone, such as ``Europe/Berlin``, if it has one."""
+    zone = value.tzinfo if type(value) is REAL_CLASSES["datetime"] else None
+    name = getattr(zone, "key", None)  # zoneinfo, and dateutil from 4.0 on
+    return name if isinstance(name, str) else None
+
+
+def in_zone(text: str, name: str) -> datetime.datetime:
+    """ISO 8601 text as a datetime in a zone. A time that DST skips keeps its wall clock time."""
     from zoneinfo import ZoneInfo  # slow to import, and few jobs need it
 
-    text, zone = parts
     moment: datetime.datetime = REAL_CLASSES["datetime"].fromisoformat(text)
-    return moment.astimezone(ZoneInfo(zone))
+    zone = ZoneInfo(name)
+    for fold in (0, 1):
+        if (local := moment.replace(tzinfo=zone, fold=fold)).utcoffset() == moment.utcoffset():
+            return local
+    return moment.astimezone(zone)
+
+
+def _raise_unstorable(reason: str) -> NoReturn:
+    raise UnstorableResult(reason)
 
 
 def _dict_of(entries: list[Any]) -> dict[Any, Any]:
@@ -92,7 +112,7 @@ _SCALARS: dict[type, tuple[str, Callable[[Any], str]]] = {
 SCALAR_TYPES = tuple(_SCALARS)
 DECODERS: dict[str, Callable[[Any], Any]] = {
     **{tag: kind.fromisoformat for tag, kind in _DATES.items()},
-    "$zoned": _in_zone,
+    "$zoned": lambda parts: in_zone(*parts),
     "$timedelta": lambda text: msgspec.convert(text, REAL_CLASSES["timedelta"]),
     "$decimal": Decimal,
     "$uuid": UUID,
@@ -107,6 +127,7 @@ DECODERS: dict[str, Callable[[Any], Any]] = {
     "$OrderedDict": OrderedDict,
     "$Counter": Counter,
     "$defaultdict": lambda parts: defaultdict(_FACTORIES_BY_NAME[parts[0]], parts[1]),
+    UNSTORABLE: _raise_unstorable,
 }
 
 
@@ -125,9 +146,8 @@ def tag_of_zoned(value: Any) -> Tag | None:
     Raises `EncodeError` for a time in such a zone, which has no offset."""
     if type(value) is REAL_CLASSES["time"] and value.tzinfo and value.utcoffset() is None:
         raise EncodeError("a time would lose its time zone: pass the zone's name separately")
-    zone: Any = value.tzinfo if type(value) is REAL_CLASSES["datetime"] else None
-    is_named = type(zone).__module__.startswith("zoneinfo") and zone.key is not None
-    return Tag("$zoned", [value.isoformat(), zone.key]) if is_named else None
+    name = zone_name(value)
+    return Tag("$zoned", [value.isoformat(), name]) if name else None
 
 
 def tag_of_dict(items: list[tuple[Any, Any]]) -> Tag:

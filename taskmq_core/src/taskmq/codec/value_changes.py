@@ -15,7 +15,7 @@ from taskmq.base.introspection.nested_hints import alternatives, item_hints, key
 from .exact_numbers import ExactNumber
 from .plain_json import PLAIN_TYPES, SCALARS
 from .standard_types import builtin_value, is_scalar_type, record_fields
-from .typed_values import SCALAR_TYPES
+from .typed_values import SCALAR_TYPES, zone_name
 
 __all__ = ["Change", "first_change", "with_article"]
 
@@ -46,15 +46,22 @@ class _Place(NamedTuple):
     find: Callable[[Any], Sequence[Any]]
     is_raw: bool = False
     """Whether the sender passed a dict for a record, whose validators may change the values."""
+    loses_zones: bool = False
+    """Of the whole value: whether it is written without the names of time zones."""
+
+    @property
+    def root(self) -> _Place:
+        return self if self.parent is None else self.parent.root
 
     def hints(self) -> list[Any]:
         outer = [None] if self.parent is None else self.parent.hints()
         return [each for hint in outer for part in self.find(hint) for each in alternatives(part)]
 
 
-def first_change(sent: Any, received: Any, hint: Any) -> Change | None:
-    """``None`` if each part arrives as it was sent, or as the type that ``hint`` asks for."""
-    return _change(sent, received, _Place(None, lambda _: [hint]))
+def first_change(sent: Any, received: Any, hint: Any, *, loses_zones: bool) -> Change | None:
+    """``None`` if each part arrives as it was sent, or as the type that ``hint`` asks for. Unless
+    the encoding ``loses_zones``, a changed time zone is the work of the program's validators."""
+    return _change(sent, received, _Place(None, lambda _: [hint], loses_zones=loses_zones))
 
 
 def with_article(kind: type) -> str:
@@ -72,6 +79,8 @@ def _change(sent: Any, received: Any, place: _Place) -> Change | None:
             is_raw=place.is_raw or isinstance(sent, dict) != isinstance(received, dict)
         )
     elif kind in COMPARED:
+        if kind not in SCALARS and zone_name(sent) and place.root.loses_zones:
+            return Change(sent, "a datetime would lose its time zone")
         if place.is_raw or _is_equal(sent, received):
             return None
         return Change(sent, f"{with_article(kind)} would arrive with another value", is_value=True)

@@ -143,7 +143,7 @@ class TaggingWriter(Writer):
         self.records: list[Any] = []
         """The records that were written as dicts, and the named tuples."""
         self.simplified: list[Any] = []
-        """The other values whose type was not written, such as enums."""
+        """The other values whose type was not written, such as paths."""
 
     def _items(self, items: Iterable[Any]) -> Any:
         return list(map(self._write, items))
@@ -158,7 +158,7 @@ class TaggingWriter(Writer):
             return tag_of_zoned(value) or tag_of_scalar(value)
         if kind is set or kind is frozenset:
             return Tag(f"${kind.__name__}", list(map(self._hashable, in_stable_order(value))))
-        if (builtin := builtin_value(value)) is not value:
+        if (builtin := builtin_value(value)) is not value and self._adapters.custom(kind) is None:
             return self._write(builtin)
         if isinstance(value, tuple):
             self.records.append(value)

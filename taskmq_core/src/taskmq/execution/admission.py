@@ -25,19 +25,22 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
     UnknownTask,
+    UnstorableResult,
     UnsupportedVersion,
 )
 from taskmq.events import JobDeferred
 from taskmq.jobs.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, Outcome
-from taskmq.jobs.dependency_inputs import inject, require_decrypted
+from taskmq.jobs.dependency_inputs import UNSTORABLE_INPUT, inject, require_decrypted
 from taskmq.jobs.documents import job_kind
 from taskmq.jobs.envelope import Envelope, load
 from taskmq.jobs.failures import describe
 from taskmq.jobs.ids import new_id
 from taskmq.jobs.options import FROM_READY
 from taskmq.states import TERMINAL
+from taskmq.tasks.result_encoding import unstorable
 from taskmq.tasks.task import Task
 from taskmq.transport import Ack, DeadLetter, Defer, Delegate, Delivery, Expire
+from taskmq.transport.documents.workflow_plans import COLLECT
 from taskmq.transport.earlier_jobs import has_earlier_jobs, unmet_added_jobs
 
 from .attempts import Attempt
@@ -146,6 +149,11 @@ class Admission:
                 args, kwargs = spec.plain_converter(args, kwargs)
             if spec.hooks or spec.injection or self._middleware.wraps_runs:
                 spec.check(args, kwargs)
+        except UnstorableResult as error:
+            if task.name == COLLECT:  # it only passes results on, and nobody may read them
+                return Outcome(Ack(delivery, unstorable(str(error))))
+            self._events.dropped(delivery, UNSTORABLE_INPUT, envelope)
+            return Outcome(DeadLetter(delivery, UNSTORABLE_INPUT, describe(error)))
         except PayloadLost as error:
             self._events.dropped(delivery, error.reason, envelope)
             return Outcome(DeadLetter(delivery, error.reason, describe(error)))

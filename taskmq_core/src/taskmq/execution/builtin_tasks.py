@@ -16,14 +16,13 @@ from taskmq.steps.methods import STEP_TASKS
 from taskmq.tasks.binding import bind
 from taskmq.tasks.context import current_task
 from taskmq.tasks.task import FunctionTask
-from taskmq.transport.documents.workflow_plans import COLLECT
+from taskmq.transport.documents.workflow_plans import COLLECT, MAP
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
 
 __all__ = ["BUILTIN_TASKS", "COLLECT", "MAP", "builtin_tasks"]
 
-MAP = "taskmq.map"
 BUILTIN_TASKS = frozenset({MAP, COLLECT, *STEP_TASKS})
 MAX_DELIVERIES = 20
 """High, because they run no user code: a crash of their worker is usually caused by another job."""

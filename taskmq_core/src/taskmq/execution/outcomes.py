@@ -23,7 +23,6 @@ from taskmq.errors import (
     HardTimeLimit,
     JobCancelled,
     JobSuspended,
-    MessageTooLarge,
     PayloadUnavailable,
     RejectJob,
     ReleaseJob,
@@ -48,6 +47,7 @@ from taskmq.jobs.value_checks import UNANNOTATED_RESULT
 from taskmq.records import Failure
 from taskmq.states import JobState
 from taskmq.tasks.gate_use import GateUse
+from taskmq.tasks.result_encoding import encode_result, unstorable
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -129,9 +129,9 @@ class OutcomeResolver:
                 spawn, result = self._seal(result, envelope), result.result
             payload = None
             if envelope.feeds:
-                payload = self._payload(envelope, task, result)
+                payload = self._payload(envelope, task, result, context)
             elif envelope.store_result:
-                payload = context.reported_result or self._payload(envelope, task, result)
+                payload = context.reported_result or self._payload(envelope, task, result, context)
         except PayloadUnavailable as error:  # the added jobs can be stored later
             level = self._warnings.level(envelope.task, "payload_store", self._clock.now())
             logger.log(level, "job %s is deferred: %s", delivery.job_id, error)
@@ -142,17 +142,6 @@ class OutcomeResolver:
         finally:
             if context.pending_submits:
                 context.end_submits()
-        limit = self._max_result_bytes
-        if task.name == COLLECT:
-            limit = max(limit, MAX_LIST_BYTES)
-        if payload is not None and len(payload.data) > limit:
-            too_large = MessageTooLarge(
-                f"the result of {task.name} is {len(payload.data):,} bytes, over the limit of "
-                f"{limit:,} (max_result_bytes); return a reference to the data, "
-                "or set payload_store and offload_above"
-            )
-            call_hook(task, "on_failure", context, too_large)
-            return DeadLetter(delivery, "result_too_large", describe(too_large))
         if task._taskmq_spec.hooks:
             call_hook(task, "on_success", context, result)
         ack = Ack(delivery, payload, spawn)
@@ -350,22 +339,52 @@ class OutcomeResolver:
         except TaskmqError as error:
             raise EncodeError(str(error)) from error
 
-    def _payload(self, envelope: Envelope, task: Task[..., Any], result: Any) -> Payload:
+    def _payload(
+        self, envelope: Envelope, task: Task[..., Any], result: Any, context: TaskContext
+    ) -> Payload:
+        """The work is done, so a result that cannot be stored is an error only for its readers."""
         if result is None:
             return NULL
+        limit = self._max_result_bytes
+        if task.name == COLLECT:
+            limit = max(limit, MAX_LIST_BYTES)
+        try:
+            payload = self._encode(envelope, task, result)
+        except Exception as error:  # also from a value's own methods
+            problem = text_of(error)
+        else:
+            if len(payload.data) <= limit:
+                return payload
+            problem = (
+                f"it is {len(payload.data):,} bytes, over the limit of {limit:,} (max_result_bytes)"
+                "; return a reference to the data, or set payload_store and offload_above"
+            )
+        reason = f"the result of {task.name} was not stored: {problem}"
+        if type(result) is Payload:  # of a Celery task, whose result backend waits for an outcome
+            raise EncodeError(reason)
+        level = self._warnings.level(task.name, "unstorable_result", self._clock.now())
+        if logger.isEnabledFor(level):
+            masked = self._runtime.masked(reason, envelope, context.delivery, "error")
+            logger.log(level, "job %s succeeded, but %s", envelope.id, masked)
+        return unstorable(reason)
+
+    def _encode(self, envelope: Envelope, task: Task[..., Any], result: Any) -> Payload:
+        codecs, front_end = self._codecs, self._runtime.front_end
         if type(result) is Payload:  # the task has encoded it
             if type(result.data) is not bytes or not _is_codec_name(result.codec):
                 raise EncodeError("a Payload needs the name of a codec, and bytes")
             return result
-        if self._runtime.front_end.eager_result_codec is not None and self._runtime.is_eager:
-            return self._codecs.encode(result, self._runtime.front_end.eager_result_codec)
+        if front_end.eager_result_codec is not None and self._runtime.is_eager:
+            return codecs.encode(result, front_end.eager_result_codec)
         check = task._taskmq_spec.result_check or UNANNOTATED_RESULT
         try:
-            return check.encode(result, self._codecs, envelope.codec, is_input=envelope.feeds)
-        except EncodeError as error:
-            if (plain := self._runtime.front_end.plain_result(result)) is None:
-                raise EncodeError(f"the result of {task.name}: {error}") from error.__cause__
-            return self._codecs.encode(plain, envelope.codec)
+            return encode_result(
+                result, codecs, front_end, check, envelope.codec, is_input=envelope.feeds
+            )
+        except EncodeError:
+            if (plain := front_end.plain_result(result)) is None:
+                raise
+            return codecs.encode(plain, envelope.codec)
 
 
 def _is_codec_name(name: object) -> bool:

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from taskmq.codec import ENCRYPTED, Payload
-from taskmq.errors import DecryptionError
+from taskmq.errors import DecryptionError, UnstorableResult
 from taskmq.records import LostJob
+from taskmq.states import JobState
 
 from .deliveries import Delivery
 from .envelope import Envelope
+from .failures import describe
 
-__all__ = ["inject", "require_decrypted", "with_inputs"]
+__all__ = ["UNSTORABLE_INPUT", "inject", "require_decrypted", "with_inputs"]
+
+UNSTORABLE_INPUT = "unstorable_input"
 
 
 def require_decrypted(delivery: Delivery) -> None:
@@ -35,25 +40,26 @@ def inject(
     """Insert each result where the envelope says, or a `LostJob` if the dependency did not succeed.
 
     A job with ``run_if="failed"`` collects only the failures. Results of jobs added by
-    `TaskContext.extend` are appended to the first collected list, in id order.
+    `TaskContext.extend` are appended to the first collected list, in id order. For a result that
+    was not stored, a job that runs after failures gets a `LostJob`, and others `UnstorableResult`.
     """
     values: dict[int | str, Any] = {}
     gathered: dict[int | str, list[Any]] = {}
-    losses = delivery.losses or {}
+    losses, value_of = delivery.losses or {}, partial(_value, delivery, envelope, decode)
     for dependency in envelope.after:
         if dependency.into is None:
             continue
         if not dependency.collect:
-            values[dependency.into] = _value(delivery, dependency.job, decode)
+            values[dependency.into] = value_of(dependency.job)
             continue
         values[dependency.into] = items = gathered.setdefault(dependency.into, [])
         if envelope.run_if != "failed" or dependency.job in losses:
-            items.append(_value(delivery, dependency.job, decode))
+            items.append(value_of(dependency.job))
     if gathered:
         known = {dependency.job for dependency in envelope.after}
         more = {*losses, *(delivery.inputs or () if envelope.run_if != "failed" else ())} - known
         first = next(iter(gathered.values()))
-        first += [_value(delivery, job_id, decode) for job_id in sorted(more)]
+        first += map(value_of, sorted(more))
     return with_inputs(args, kwargs, values)
 
 
@@ -67,10 +73,18 @@ def with_inputs(
     return positional, {**kwargs, **{k: v for k, v in values.items() if isinstance(k, str)}}
 
 
-def _value(delivery: Delivery, job_id: str, decode: Callable[[Payload], Any]) -> Any:
+def _value(
+    delivery: Delivery, envelope: Envelope, decode: Callable[[Payload], Any], job_id: str
+) -> Any:
     payload = (delivery.inputs or {}).get(job_id)
     if payload is not None:
-        return decode(payload)
+        try:
+            return decode(payload)
+        except UnstorableResult as error:
+            if envelope.run_if == "succeeded":
+                raise
+            state, failure = JobState.SUCCEEDED.value, describe(error)
+            return LostJob(job_id=job_id, state=state, reason=UNSTORABLE_INPUT, failure=failure)
     loss = (delivery.losses or {}).get(job_id)
     if loss is None:
         return None

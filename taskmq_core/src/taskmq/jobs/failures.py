@@ -7,7 +7,7 @@ import traceback
 from taskmq.base.text import storable
 from taskmq.records import Failure
 
-__all__ = ["MAX_ARGUMENTS", "describe", "forget_frames", "text_of", "type_of"]
+__all__ = ["MAX_ARGUMENTS", "MAX_MESSAGE", "describe", "forget_frames", "text_of", "type_of"]
 
 MAX_TRACEBACK = 64 * 1024
 MAX_MESSAGE = 16 * 1024

@@ -1,8 +1,9 @@
 """Encode a value so that it arrives as it was sent, or refuse it.
 
-A value of JSON's own types is sent as it is. Without an annotation, standard types get tags and
-others are refused. With one, the value is encoded, restored as a receiver would, and compared:
-first as plain JSON, and then with tags, for the parts that the annotation leaves open.
+A value of JSON's own types is sent as it is. Without an annotation, standard types get tags,
+subclasses of text and numbers become plain values, and others are refused. With one, the value is
+encoded, restored as a receiver would, and compared: first as plain JSON, and then with tags, for
+time zones and the parts that the annotation leaves open.
 """
 
 from __future__ import annotations
@@ -32,9 +33,11 @@ from taskmq.codec.argument_conversion import (
     return_annotation,
 )
 from taskmq.codec.plain_arguments import NUMBER_TYPES, refuse_wrong_text, with_plain_parts
+from taskmq.codec.standard_types import is_scalar_type
 from taskmq.codec.type_adapters import TypeAdapters, Unset
-from taskmq.codec.typed_values import SCALAR_TYPES
+from taskmq.codec.typed_values import SCALAR_TYPES, zone_name
 from taskmq.codec.value_changes import Change, first_change, with_article
+from taskmq.codec.value_writer import TaggingWriter, Writer
 from taskmq.errors import DecodeError, EncodeError
 
 from .envelope import Dependency
@@ -112,7 +115,7 @@ class ValueCheck:
         problems: list[EncodeError] = []
         for writer in reversed(writers) if is_input else writers:
             try:
-                return self._verified(value, writer.tree_of(value), codecs)
+                return self._verified(value, writer, codecs)
             except EncodeError as problem:
                 problems.append(problem)
         changes = [each for each in problems if isinstance(each, _Changed)]
@@ -137,7 +140,8 @@ class ValueCheck:
         hint = _annotation_for(value, named)
         raise EncodeError(f"{text}. Annotate {place} as {hint}, or use a plain JSON value")
 
-    def _verified(self, value: Any, tree: Any, codecs: CodecRegistry) -> Any:
+    def _verified(self, value: Any, writer: Writer, codecs: CodecRegistry) -> Any:
+        tree = writer.tree_of(value)
         name, (data,) = codecs.dump([tree])
         try:
             received = codecs.decode(Payload(name, data))
@@ -152,7 +156,8 @@ class ValueCheck:
                 f"a worker could not convert it to its annotation ({error})"
             ) from None
         written = Any if isinstance(self._conversion, Unresolved) else self._written
-        change = first_change(value, received, written)
+        is_tagged = isinstance(writer, TaggingWriter)
+        change = first_change(value, received, written, loses_zones=not is_tagged)
         if change is None:
             return tree
         if change.is_open and self._role == "result" and self._is_plain:
@@ -189,7 +194,8 @@ class _Changed(EncodeError):
 def _is_always_restored(value: Any) -> bool:
     """Whether a value of exactly its annotated type needs no comparison."""
     if type(value) is REAL_CLASSES["datetime"]:  # JSON's UTC offsets have no seconds
-        return not (offset := value.utcoffset()) or offset.seconds % 60 == 0
+        offset = value.utcoffset()
+        return not zone_name(value) and (not offset or offset.seconds % 60 == 0)
     return type(value) in (Decimal, UUID, bytes, REAL_CLASSES["date"])
 
 
@@ -301,8 +307,10 @@ def _argument(place: int | str) -> str:
 def _has_tag(part: Any) -> bool:
     """Whether the values of a part of an annotation arrive without one."""
     if isinstance(part, enum.Enum):  # in a Literal
-        return False
+        part = type(part)
     if not isinstance(part, type) or part in (*SCALAR_TYPES, tuple, set, frozenset):
+        return True
+    if issubclass(part, PLAIN) or is_scalar_type(part):  # as their plain values
         return True
     is_container = part.__module__.startswith("collections") or hasattr(part, "__required_keys__")
     return is_container or not needs_conversion(part)

@@ -12,6 +12,7 @@ from uuid import UUID
 import msgspec
 
 from taskmq.base.datetime_classes import REAL_CLASSES
+from taskmq.codec.typed_values import zone_name
 
 __all__ = ["NATIVE", "TYPES", "is_storable", "plain_cursor", "restore_cursor"]
 
@@ -34,19 +35,20 @@ def is_storable(value: object) -> bool:
     return type(value) in NATIVE or _name_of(value, TYPES) is not None
 
 
-def plain_cursor(value: Any) -> tuple[object, object]:
-    """The value in JSON's types, and what `restore_cursor` needs. Other types stay as they are."""
-    if type(value) in NATIVE:
+def plain_cursor(value: Any, *, has_tags: bool = False) -> tuple[object, object]:
+    """The value in JSON's types, and what `restore_cursor` needs. Other types stay as they are, and
+    so does a datetime in a named zone if the serializer ``has_tags``."""
+    if type(value) in NATIVE or (has_tags and zone_name(value)):
         return value, None
     if isinstance(value, UUID):  # asyncpg has its own subclass
         return str(value), "uuid"
     if (name := _name_of(value, TYPES)) is not None:
         return (msgspec.to_builtins(value), name) if type(value) is TYPES[name] else (value, None)
     if (name := _name_of(value, SEQUENCES)) is not None:
-        parts = [plain_cursor(each) for each in value]
+        parts = [plain_cursor(each, has_tags=has_tags) for each in value]
         return [part for part, _ in parts], [name, *(types for _, types in parts)]
     if isinstance(value, dict) and all(type(key) is str for key in value):
-        fields = {key: plain_cursor(each) for key, each in value.items()}
+        fields = {key: plain_cursor(each, has_tags=has_tags) for key, each in value.items()}
         return {key: each[0] for key, each in fields.items()}, {k: v[1] for k, v in fields.items()}
     return value, None
 

@@ -391,7 +391,9 @@ def _required_state(method: str, name: str, state: dict[Any, Any] | None) -> dic
     if state is None:
         raise StepError(
             f"{method}({name!r}) needs state=, because a resumed loop skips its finished items and "
-            f"local variables start again. Write ctx.{method}({name!r}, ..., state=state) and keep "
-            "totals and buffers in that dict, or pass state={} if the loop has none"
+            "local variables start again. Move each total and buffer into the state: replace "
+            '`total = 0` with `state = {"total": 0}`, write '
+            f"ctx.{method}({name!r}, ..., state=state), and replace `total += amount` with "
+            '`state["total"] += amount`'
         )
     return state

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
-from taskmq.codec import Payload
+from taskmq.codec import Payload, is_built_in
 from taskmq.errors import EncodeError, MessageTooLarge, StepError
 from taskmq.jobs.ids import new_id
 from taskmq.transactions.base import CommitState, PendingCommit
@@ -418,7 +418,8 @@ class Position:
             progress.encoded_changes = self._enclosing.encode(progress.changed_states)
 
     def _encode(self, cursor: object, hint: object = None) -> tuple[Payload, object]:
-        value, types = plain_cursor(cursor) if hint is None else (cursor, None)
+        has_tags = is_built_in(self._journal.context.envelope.codec)
+        value, types = plain_cursor(cursor, has_tags=has_tags) if hint is None else (cursor, None)
         return self._journal.encode(self._what, value, hint), types
 
     def _decode(self, payload: Payload | None, types: object, hint: object = None) -> Any:

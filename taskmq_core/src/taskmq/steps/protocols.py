@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from taskmq.base.clock import Clock
 from taskmq.codec import CodecRegistry
@@ -11,17 +11,12 @@ from taskmq.jobs.envelope import Envelope
 from taskmq.transactions.base import JobWithTransactions
 from taskmq.transport import Delivery, Transport
 
+from .handles import HandleCodec
+
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
 
-__all__ = ["HandleCodec", "StepContext", "StepRuntime"]
-
-
-class HandleCodec(Protocol):
-    """See `taskmq.client.front_end.FrontEnd`."""
-
-    def handle_state(self, value: object) -> list[Any] | None: ...
-    def handle_from(self, state: list[Any]) -> object: ...
+__all__ = ["StepContext", "StepRuntime"]
 
 
 class StepRuntime(Protocol):

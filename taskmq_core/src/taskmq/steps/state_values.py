@@ -6,14 +6,14 @@ serializer stores it unchanged.
 
 from __future__ import annotations
 
-import datetime
 import math
 from collections import Counter, OrderedDict, defaultdict, deque
 from decimal import Decimal
 from typing import Any, NamedTuple
 from uuid import UUID
-from zoneinfo import ZoneInfo
 
+from taskmq.codec.standard_types import builtin_value
+from taskmq.codec.typed_values import in_zone, zone_name
 from taskmq.errors import DecodeError, EncodeError
 
 from .cursors import NATIVE, TYPES, plain_cursor, restore_cursor
@@ -72,6 +72,8 @@ class Copier:
         if kind in SCALARS or isinstance(value, UUID):
             return value
         if kind not in CONTAINERS:
+            if type(builtin_value(value)) in SCALARS:
+                return value
             raise EncodeError(
                 f"it contains a {kind.__name__}. Use numbers, text, bytes, dates, times, decimals "
                 "and UUIDs, in dicts, lists, tuples and sets"
@@ -114,7 +116,7 @@ def _flatten(value: Any, in_place: frozenset[int], numbers: dict[int, int]) -> A
     """``numbers`` has those of the mutable containers so far, by `id`."""
     kind = type(value)
     if kind not in CONTAINERS:
-        return _flatten_scalar(value)
+        return _flatten_scalar(value if kind in SCALARS else builtin_value(value))
     if id(value) in numbers:
         return ["same", numbers[id(value)]]
     if kind in MUTABLE:
@@ -131,9 +133,9 @@ def _flatten_scalar(value: Any) -> object:
     kind = type(value)
     if (kind is int and abs(value) >= 2**63) or (kind is float and not math.isfinite(value)):
         return [kind.__name__, str(value)]
+    if zone := zone_name(value):
+        return ["datetime", value.isoformat(), zone]
     plain, name = plain_cursor(value)
-    if kind is datetime.datetime and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
-        return [name, plain, value.tzinfo.key]
     return plain if name is None else [name, plain]
 
 
@@ -152,8 +154,7 @@ class Restorer:
         if name == "same":
             return self._containers[option]
         if name in TYPES:
-            value = restore_cursor(option, name)
-            return value.astimezone(ZoneInfo(parts[0])) if parts else value
+            return in_zone(option, *parts) if parts else restore_cursor(option, name)
         kind = BY_NAME[name]
         if kind not in CONTAINERS:
             return kind(option)

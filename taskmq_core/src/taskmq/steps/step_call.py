@@ -195,12 +195,12 @@ class StepCall:
         try:
             return replace(self._step, is_done=True, value=journal.encode(what, value, self._hint))
         except EncodeError:
-            if not has_handles(journal.runtime, value):
+            if not has_handles(journal.runtime.front_end, value):
                 raise
-            payload = journal.encode(what, without_handles(journal.runtime, value))
+            payload = journal.encode(what, without_handles(journal.runtime.front_end, value))
             return replace(self._step, is_done=True, value=payload, has_handles=True)
 
     def _value_of(self, step: Step) -> Any:
         if step.has_handles:
-            return with_handles(self._journal.runtime, self._journal.decode(step.value))
+            return with_handles(self._journal.runtime.front_end, self._journal.decode(step.value))
         return self._journal.decode(step.value, self._hint)

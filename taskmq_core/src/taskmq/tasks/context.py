@@ -373,9 +373,9 @@ class TaskContext(StepMethods):
         """Add a chunk to the job's output, for `Result.output`: ``ctx.emit("Hello")``.
 
         It never waits for the store. Chunks are stored in order within about 50 ms, and before a
-        step is recorded or the run ends. Raises `EncodeError`, `MessageTooLarge` beyond
-        ``max_message_bytes`` for a chunk or ``max_output_bytes`` for the job, `JobCancelled` if
-        the lease is lost, and `ConfigError` if the store keeps no output.
+        step is recorded or the run ends. A reader gets `UnstorableResult` for a chunk that cannot
+        be stored. Raises `MessageTooLarge` beyond ``max_output_bytes`` for the job, `JobCancelled`
+        if the lease is lost, and `ConfigError` if the store keeps no output.
         """
         self._emit(value, self.attempt)
 

@@ -12,11 +12,13 @@ from taskmq.config import Config
 from taskmq.errors import EncodeError, MessageTooLarge, RejectJob, TaskmqError
 from taskmq.jobs.deliveries import ReleaseInPlace
 from taskmq.jobs.envelope import Envelope
-from taskmq.jobs.value_checks import UNANNOTATED_RESULT
+from taskmq.steps.handles import HandleCodec
 from taskmq.transport import Delivery, LeaseStatus
 from taskmq.transport.documents import output_batches
 from taskmq.transport.documents.output_batches import Batch, EncodedChunk
 from taskmq.transport.output import NewBatch
+
+from .result_encoding import encode_result, unstorable
 
 __all__ = ["RunOutput"]
 
@@ -42,6 +44,8 @@ class OutputRuntime(Protocol):
     config: Config
     codecs: CodecRegistry
 
+    @property
+    def front_end(self) -> HandleCodec: ...
     @property
     def output_writer(self) -> Writer: ...
 
@@ -98,22 +102,21 @@ class RunOutput:
         if self.failure is not None:
             raise self.failure
         try:
-            payload = UNANNOTATED_RESULT.encode(value, runtime.codecs, None)
+            payload = encode_result(value, runtime.codecs, runtime.front_end)
+            if (size := len(payload.data)) > (limit := runtime.config.max_message_bytes):
+                raise EncodeError(
+                    f"it is {size:,} bytes, over the limit of {limit:,} (max_message_bytes); emit "
+                    "it in parts"
+                )
         except EncodeError as error:
-            raise EncodeError(f"{task} cannot emit this value: {error}") from error
-        size, limit = len(payload.data), runtime.config.max_message_bytes
-        if size > limit:
-            raise MessageTooLarge(
-                f"a chunk of {task} is {size:,} bytes, over the limit of {limit:,} "
-                "(max_message_bytes); emit it in parts"
-            )
+            payload = unstorable(f"a chunk of {task} was not stored: {error}")
         with self._lock:
             if self._is_closed or self._context.has_ended:
                 raise TaskmqError(
                     f"{task} has ended, and its output with it: call emit() from the task itself, "
                     "not from a hook or a thread that outlives it"
                 )
-            self._count(size + CHUNK_OVERHEAD)
+            self._count(len(payload.data) + CHUNK_OVERHEAD)
             if self.delivery.token == 0:  # a run without a job, as by `taskmq call --local`
                 return
             self._unwritten.append(((payload.codec, payload.data), step))

@@ -329,6 +329,7 @@ def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowR
                 node.name,
                 call.task.name,
                 tuple(places[source] for source in node.sources()),
+                call.kwargs["task"] if call.task.name == workflow_plans.MAP else "",
             )
             for node, call in zip(workflow.nodes, calls, strict=True)
         ),

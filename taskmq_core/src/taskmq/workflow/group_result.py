@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, overload
 
 from taskmq.base.durations import Duration
 from taskmq.base.units import to_seconds
+from taskmq.client.results.chain_result import WorkflowHandle
 from taskmq.client.results.result import Result, records_of
 from taskmq.errors import ResultError, TransportUnavailable
 from taskmq.jobs.ids import new_id
@@ -35,7 +36,7 @@ else:
     R = TypeVar("R")
 
 
-class GroupResult(Generic[R]):
+class GroupResult(WorkflowHandle, Generic[R]):
     """``results`` are the handles of the members, in order. ``run`` is the workflow, and ``id`` is
     its id. An empty group stores nothing, so its ``run`` is ``None``."""
 
@@ -43,6 +44,10 @@ class GroupResult(Generic[R]):
         self.results = results
         self.run = run
         self.id = new_id() if run is None else run.id
+
+    def _stored_form(self) -> tuple[App | None, str | None, list[str]]:
+        members = [each.id for each in self.results]
+        return (None, None, members) if self.run is None else (self.run.app, self.id, members)
 
     def __iter__(self) -> Iterator[Result[R]]:
         return iter(self.results)

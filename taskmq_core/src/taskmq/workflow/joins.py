@@ -77,7 +77,7 @@ class Joins:
 
 def without_final_copy(call: Call[Any], node: Node, nodes: Sequence[Node]) -> Call[Any]:
     """The call of a workflow's last node. If that would only collect results that are stored
-    anyway, it just waits, and a reader makes the list (`taskmq.client.results.final_results`)."""
+    anyway, it just waits, and a reader makes the list (`taskmq.client.results.result_lists`)."""
     if (
         call.task.name != COLLECT
         or call.run_if != "succeeded"

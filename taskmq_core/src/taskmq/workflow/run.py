@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Any
 
 from taskmq.admin.control import author, note
@@ -11,6 +12,7 @@ from taskmq.app import App
 from taskmq.base.durations import Duration
 from taskmq.base.validation import nearest
 from taskmq.client.capability_checks import check_workflow_pauses
+from taskmq.client.results.chain_result import WorkflowHandle
 from taskmq.client.results.result import Result
 from taskmq.errors import ConfigError, UnknownWorkflow
 from taskmq.jobs.ids import origin_of
@@ -26,7 +28,7 @@ from .status import UNFINISHED, WorkflowStatus, has_jobs, jobs_of, status_of
 __all__ = ["Plan", "PlannedNode", "WorkflowRun"]
 
 
-class WorkflowRun:
+class WorkflowRun(WorkflowHandle):
     """The handle of a workflow. All methods raise `TransportError`.
 
     >>> run = flow.submit()
@@ -34,9 +36,19 @@ class WorkflowRun:
     >>> WorkflowRun.find(app, run.id).states()
     """
 
-    def __init__(self, app: App, plan: Plan) -> None:
+    def __init__(self, app: App, plan: Plan | str) -> None:
+        """``plan`` may be the workflow's id. The plan is then read when it is first needed."""
         self.app = app
-        self.plan = plan
+        self.id = plan if isinstance(plan, str) else plan.id
+        if not isinstance(plan, str):
+            self.plan = plan
+
+    @cached_property
+    def plan(self) -> Plan:
+        return self.find(self.app, self.id).plan
+
+    def _stored_form(self) -> tuple[App, str, None]:
+        return self.app, self.id, None
 
     @classmethod
     def find(cls, app: App, workflow_id: str) -> WorkflowRun:
@@ -55,10 +67,6 @@ class WorkflowRun:
         return await in_thread(cls.find, app, workflow_id)
 
     @property
-    def id(self) -> str:
-        return self.plan.id
-
-    @property
     def result(self) -> Result[Any]:
         """The handle of the job whose result is the workflow's."""
         return self.app.result(self.plan.result)
@@ -73,7 +81,8 @@ class WorkflowRun:
 
     async def aget(self, timeout: Duration | None = None) -> Any:
         """`get` for asyncio callers."""
-        return await self.result.aget(timeout)
+        result = self.result if "plan" in vars(self) else await in_thread(lambda: self.result)
+        return await result.aget(timeout)
 
     def jobs(self) -> list[JobRecord]:
         """All stored jobs of the workflow, including those added at run time, in store order."""

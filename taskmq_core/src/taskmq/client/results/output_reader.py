@@ -12,7 +12,14 @@ from taskmq.base.durations import Duration
 from taskmq.base.threads.bounded_waits import Wakeup, long_wait, wait_interruptibly
 from taskmq.base.units import to_seconds
 from taskmq.codec import CodecRegistry, Payload
-from taskmq.errors import ConfigError, ResultError, ResultTimeout, TransportUnavailable, UnknownJob
+from taskmq.errors import (
+    ConfigError,
+    ResultError,
+    ResultTimeout,
+    TransportUnavailable,
+    UnknownJob,
+    UnstorableResult,
+)
 from taskmq.jobs.active_job import without_retries
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport
@@ -206,7 +213,12 @@ class OutputReader:
             step = batch.steps.get(offset, step)
             if offset >= first:
                 cursor = str(Cursor(batch.origin, batch.number, offset))
-                yield Chunk(decode(Payload(*encoded)), cursor, batch.attempt, batch.run, step)
+                try:
+                    value = decode(Payload(*encoded))
+                except UnstorableResult as error:
+                    error.cursor = cursor
+                    raise
+                yield Chunk(value, cursor, batch.attempt, batch.run, step)
 
     def _time_to_wait(self, deadline: float) -> float:
         """Raises `ResultTimeout`, but not before the store has given all that it has."""

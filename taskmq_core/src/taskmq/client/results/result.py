@@ -38,7 +38,7 @@ from taskmq.tasks.context import active_context
 from taskmq.transport import Transport, known_capabilities, queue_position, reschedule
 from taskmq.transport.documents import progress
 from taskmq.transport.documents.progress import Progress
-from taskmq.transport.documents.workflow_plans import COLLECT
+from taskmq.transport.documents.workflow_plans import COLLECT, MAP
 from taskmq.transport.job_states import states_of
 from taskmq.transport.to_thread import in_thread, submit_in_thread
 
@@ -239,7 +239,7 @@ class Result(Generic[R]):
     async def aget(self, timeout: Duration | None = None) -> R:
         """`get` for asyncio callers. A wait does not occupy a thread."""
         record = await self._afinished(to_seconds("timeout", timeout))
-        if record.result is None:  # the store is read again, for a list or for the cause
+        if record.result is None or record.task in (COLLECT, MAP):  # the store is read again
             return await in_thread(self.value_of, record)
         return self.value_of(record)
 
@@ -455,10 +455,10 @@ class Result(Generic[R]):
             raise _skipped(self._runtime, record)
         if record.state is not JobState.SUCCEEDED:
             raise _error_of(record)
-        if record.result is None and record.task == COLLECT:
-            from .final_results import final_results  # most jobs have their own
+        if record.task == COLLECT or (record.task == MAP and record.result is not None):
+            from .result_lists import result_list  # most jobs have one result
 
-            return cast("R", final_results(self._store, self._runtime.codecs, record))
+            return cast("R", result_list(self._runtime, record))
         if record.result is None:
             raise ResultError(
                 f"job {self.id} succeeded; its result was not stored (see store_result)"

@@ -64,7 +64,7 @@ class TaskAdapter(FunctionTask[..., Any]):
             result = self._result(request, context)
             STARTED.send(result)
         call = self._bound(request, result)
-        value = normalized(
+        value = _returned(
             async_to_sync(_until_deadline)(call, context) if self.is_awaitable else call()
         )
         if result is not None or FINISHED.is_observed():
@@ -92,6 +92,14 @@ class TaskAdapter(FunctionTask[..., Any]):
         return running_result(self.definition, request, context, previous_record(context))
 
 
+def _returned(value: Any) -> Any:
+    """The work is done, so a value that Django refuses is stored as a native task's would be."""
+    try:
+        return normalized(value)
+    except (RecursionError, TypeError, ValueError):
+        return value
+
+
 class _AsyncForm:
     """The `LoopForm` of a task whose function is ``async def``."""
 
@@ -113,9 +121,9 @@ class _AsyncForm:
             await STARTED.asend(result)
         value = await interruptible(self._task._bound(request, result)())
         try:
-            value = normalized(value)
+            value = _returned(value)
         except SynchronousOnlyOperation:  # a lazy value that runs a query
-            value = await sync_to_async(normalized)(value)
+            value = await sync_to_async(_returned)(value)
         if result is not None or FINISHED.is_observed():
             result = result or await self._result(request, context)
             mark_successful(result, value, context.clock.now())

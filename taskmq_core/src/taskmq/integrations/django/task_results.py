@@ -15,7 +15,14 @@ from django.tasks.base import TaskError
 
 from taskmq import App
 from taskmq.base.introspection.exception_classes import imported_class, stand_in_class
-from taskmq.errors import JobExpired, JobRevoked, ResultError, TransportError, WorkerLost
+from taskmq.errors import (
+    JobExpired,
+    JobRevoked,
+    ResultError,
+    TransportError,
+    UnstorableResult,
+    WorkerLost,
+)
 from taskmq.jobs.envelope import load
 from taskmq.jobs.failures import describe
 from taskmq.records import Failure, JobRecord
@@ -72,6 +79,19 @@ class StoredError(TaskError):  # type: ignore[misc]  # Django has no type annota
         return imported_class(path) or stand_in_class(path)
 
 
+class JobResult(TaskResult):  # type: ignore[misc]  # Django has no type annotations
+    """A result whose value may not have been stored."""
+
+    __slots__ = ()
+
+    @property
+    def return_value(self) -> Any:
+        """Raises `UnstorableResult`, and ``ValueError`` unless the task has succeeded."""
+        if isinstance(value := super().return_value, UnstorableResult):
+            raise value
+        return value
+
+
 def changed(task: Any, **changes: Any) -> Any:
     """Copy a task without validation: an old job's queue may no longer be in the settings."""
     copy = object.__new__(type(task))
@@ -82,7 +102,7 @@ def changed(task: Any, **changes: Any) -> Any:
 
 def new_result(task: Any, request: Request, job_id: str, enqueued_at: float) -> Any:
     """The result of a job that has not started."""
-    return TaskResult(
+    return JobResult(
         task=task,
         id=job_id,
         status=TaskResultStatus.READY,
@@ -153,7 +173,10 @@ def stored_result(app: App, definition: Any, record: JobRecord) -> Any:
     """The result for a job's record."""
     value = None
     if record.state is JobState.SUCCEEDED:
-        stored = {} if record.result is None else app.codecs.decode(record.result)
+        try:
+            stored = {} if record.result is None else app.codecs.decode(record.result)
+        except UnstorableResult as error:
+            stored = {"return_value": error}
         request, value = msgspec.convert(stored, Request), stored.get("return_value")
     elif record.envelope:
         envelope = load(record.envelope)

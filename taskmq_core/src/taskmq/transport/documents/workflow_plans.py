@@ -15,6 +15,7 @@ from taskmq.transport.job_states import PAGE, WITHOUT_VALUES, states_of
 __all__ = [
     "COLLECT",
     "KIND",
+    "MAP",
     "NODES",
     "Head",
     "Plan",
@@ -31,17 +32,21 @@ KIND, NODES = "workflow", "workflow.nodes"
 """The document kinds of a workflow's summary and of its graph."""
 COLLECT = "taskmq.collect"
 """The built-in task that joins several nodes."""
+MAP = "taskmq.map"
+"""The built-in task that runs a task for each item of a result."""
 GRACE = 600.0
 """Seconds for which a plan without jobs is kept, because it is stored before them."""
 
 
-class PlannedNode(msgspec.Struct, frozen=True, array_like=True):
+class PlannedNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """A job in a plan: its id, display name, task and the positions of its dependencies."""
 
     id: str
     name: str
     task: str
     after: tuple[int, ...] = ()
+    maps: str = ""
+    """For `MAP`: the task that it runs."""
 
 
 class Head(msgspec.Struct, frozen=True, kw_only=True):
@@ -166,7 +171,7 @@ def _pack(plan: Plan) -> Graph:
         tuple(folders),
         tuple(folders[folder] for folder, _, _ in split),
         tuple(
-            PlannedNode(node.id, own, node.task, node.after)
+            PlannedNode(node.id, own, node.task, node.after, node.maps)
             for node, (_, _, own) in zip(nodes, split, strict=True)
         ),
         plan.other_ends,
@@ -177,6 +182,6 @@ def _pack(plan: Plan) -> Graph:
 def _unpack(graph: Graph) -> tuple[PlannedNode, ...]:
     folders = [f"{folder}/" if folder else "" for folder in graph.folders]
     return tuple(
-        PlannedNode(node.id, folders[place] + node.name, node.task, node.after)
+        PlannedNode(node.id, folders[place] + node.name, node.task, node.after, node.maps)
         for place, node in zip(graph.places, graph.nodes, strict=True)
     )

@@ -60,6 +60,7 @@ OUTSIDE_ATTEMPTS = (
     "payload_damaged",
     "payload_missing",
     "undecodable_entry",
+    "unstorable_input",
 )
 """With `never_ran`, the reasons of the dead letters that no attempt has made."""
 REJECTION = "taskmq.errors.RejectJob"

@@ -25,7 +25,7 @@ from shop import framework_tasks as tasks
 from shop.models import Order
 
 from taskmq import Retry
-from taskmq.errors import JobRevoked, SoftTimeLimit, WorkerLost
+from taskmq.errors import JobRevoked, SoftTimeLimit, UnstorableResult, WorkerLost
 from taskmq.integrations.django import app
 from taskmq.integrations.django.task_results import StoredError
 from taskmq.integrations.django.tasks_backend import TaskmqBackend, job_priority
@@ -77,7 +77,10 @@ def test_values_make_a_json_round_trip():
     assert tasks.extend.get_result(result.id).args == [["first"]]
     with pytest.raises(TypeError):
         tasks.add.enqueue(timezone.now(), 1)
-    assert finish(tasks.unencodable.enqueue()).errors[0].exception_class is TypeError
+    result = finish(tasks.unencodable.enqueue())
+    assert result.status == "SUCCESSFUL"
+    with pytest.raises(UnstorableResult, match="cannot encode"):
+        _ = result.return_value
 
 
 def test_dict_keys_become_text_as_in_the_json_module():

@@ -20,7 +20,7 @@ from shop import framework_tasks as tasks
 from shop.models import Order
 
 from taskmq import Middleware, current_task
-from taskmq.errors import MessageTooLarge, SoftTimeLimit
+from taskmq.errors import SoftTimeLimit
 from taskmq.integrations.django import TaskmqBackend, app
 from taskmq.jobs.envelope import load
 from taskmq.testing import worker_for
@@ -115,9 +115,7 @@ def test_logging_can_use_the_orm(log_handlers, part):
         assert [each.status.split()[1] for each in rows] == ["RUNNING", last]
 
 
-@pytest.mark.parametrize(
-    ("function", "errors"), [(where, []), (fail, [KeyError]), (too_large, [MessageTooLarge])]
-)
+@pytest.mark.parametrize(("function", "errors"), [(where, []), (fail, [KeyError]), (too_large, [])])
 def test_plain_receivers_share_a_thread_whose_connection_is_closed(function, errors):
     local, seen, on_loop = Local(), [], set()
 
