@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from .client import extension_points as _extension_points
 
 if TYPE_CHECKING:
+    from collections.abc import Callable as _Callable
     from contextlib import ExitStack as _ExitStack
 
     from .admin.dead_letters import DeadLetterBox
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from .base.clock import Clock
     from .base.durations import Duration
     from .call import Call, Options, TaskWithOptions
+    from .client.host import Host as _Host
     from .client.limits import Limits
     from .client.results.chunks import Chunk
     from .client.results.result import Result, TaskHandle
@@ -149,6 +151,16 @@ def _manage_django_connections(app: "App") -> None:
         manage_connections(app)
 
 
+def _django_host() -> "_Callable[[_Runtime], _Host] | None":
+    from .transactions.watch import uses_django
+
+    if not uses_django():
+        return None
+    from .integrations.django.host import DjangoHost
+
+    return DjangoHost
+
+
 def _attach_sentry(app: "App") -> bool:
     try:
         from .integrations.sentry import attach
@@ -189,6 +201,7 @@ def _workflow_handle(app: "App", workflow_id: str | None, members: list[str] | N
 
 # Each function imports its part only when the program needs it.
 _extension_points.LOAD_HOOKS.append(_manage_django_connections)
+_extension_points.HOST.append(_django_host)
 _extension_points.SENTRY_HOOKS.append(_attach_sentry)
 _extension_points.NAMED_SINKS["otel"] = _otel_sink
 _extension_points.RUN_HOOKS.append(_metrics_server)

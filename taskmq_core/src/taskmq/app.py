@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property, wraps
+from functools import cached_property, partial, wraps
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
 
@@ -136,6 +136,7 @@ class App(TaskRegistration, QueueOperations):
         runtime.configure(config or Config.from_env(), payloads)
         if transport is not None:
             runtime.use_given_store(transport)
+        runtime.seeks_host = type(runtime.front_end) is FrontEnd  # other APIs have their own rules
         if adopt:
             set_adopter(self)
 
@@ -318,7 +319,9 @@ class App(TaskRegistration, QueueOperations):
         runtime = self._runtime
         if "sentry_sdk" in sys.modules:  # saves most programs a call
             runtime.detect_sentry()
-        if runtime.routing.active or runtime.middleware.wraps_submits:
+        host = runtime.current_host() if "django.db" in sys.modules else None
+        needs_host = host is not None and (connection is not None or host.transactions())
+        if needs_host or runtime.routing.active or runtime.middleware.wraps_submits:
             return self.submit_many([call], connection=connection)[0]
         now = runtime.clock.now()
         sealed = (runtime.envelope_builder.seal(call, now),)
@@ -336,24 +339,9 @@ class App(TaskRegistration, QueueOperations):
         With ``connection``, they are part of its open transaction. A very large batch is stored in
         slices, and is still all or none.
         """
-        runtime = self._runtime
-        wrapped = runtime.middleware.wraps_submits
-        calls, now = runtime.before_submit(calls), runtime.clock.now()
-        try:
-            sealed = runtime.envelope_builder.seal_many(calls, now)
-            stored = store_jobs(runtime, sealed, now, connection)
-        except BaseException as error:
-            if wrapped:
-                runtime.middleware.on_submit_error(calls, error)
-            raise
-        if wrapped:
-            runtime.middleware.after_submit(calls, [one.job_id for one in stored])
-        if runtime.eager is not None:
-            runtime.eager.run(runtime.transport)
-        return [
-            Result(self, one.job_id, call.task, one.created)  # positional is twice as fast
-            for one, call in zip(stored, calls, strict=True)
-        ]
+        if (host := self._runtime.current_host()) is None:
+            return _submit_now(self, calls, connection)
+        return host.submit_many(calls, connection, partial(_submit_now, self, calls))
 
     async def asubmit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """`submit` for asyncio callers. ``connection`` can be async."""
@@ -444,6 +432,27 @@ class App(TaskRegistration, QueueOperations):
 
     def __exit__(self, *exc_info: object) -> None:
         self.close()
+
+
+def _submit_now(app: App, calls: Sequence[Call[R]], connection: object | None) -> list[Result[R]]:
+    runtime = app._runtime
+    wrapped = runtime.middleware.wraps_submits
+    calls, now = runtime.before_submit(calls), runtime.clock.now()
+    try:
+        sealed = runtime.envelope_builder.seal_many(calls, now)
+        stored = store_jobs(runtime, sealed, now, connection)
+    except BaseException as error:
+        if wrapped:
+            runtime.middleware.on_submit_error(calls, error)
+        raise
+    if wrapped:
+        runtime.middleware.after_submit(calls, [one.job_id for one in stored])
+    if runtime.eager is not None:
+        runtime.eager.run(runtime.transport)
+    return [
+        Result(app, one.job_id, call.task, one.created)  # positional is twice as fast
+        for one, call in zip(stored, calls, strict=True)
+    ]
 
 
 task = decorators.task

@@ -13,7 +13,15 @@ from functools import partial
 from importlib.machinery import BuiltinImporter, ModuleSpec
 from typing import Protocol
 
-__all__ = ["Clock", "SystemClock", "boot_time", "lease_clock", "real_monotonic", "real_time"]
+__all__ = [
+    "Clock",
+    "StoppableClock",
+    "SystemClock",
+    "boot_time",
+    "lease_clock",
+    "real_monotonic",
+    "real_time",
+]
 
 # This module is imported on first use, when a test may have patched `time`. A private instance of
 # the built-in module always has the original functions.
@@ -47,6 +55,16 @@ class SystemClock:
 
     now = staticmethod(real_time)
     monotonic = staticmethod(real_monotonic)
+
+
+class StoppableClock(SystemClock):
+    """The clock of a test's store. It shows the system's time until the test moves it."""
+
+    def follow(self, clock: Clock) -> None:
+        vars(self).update(now=clock.now, monotonic=clock.monotonic)
+
+    def reset(self) -> None:
+        vars(self).clear()
 
 
 def lease_clock(clock: Clock) -> Callable[[], float]:

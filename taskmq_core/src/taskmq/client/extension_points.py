@@ -12,11 +12,13 @@ if TYPE_CHECKING:
     from taskmq.events import EventSink
     from taskmq.hooks import WorkerHook
 
+    from .host import Host
     from .runtime import Runtime
     from .store_access import EagerMode
 
 __all__ = [
     "EAGER_MODE",
+    "HOST",
     "LOAD_HOOKS",
     "NAMED_SINKS",
     "RUN_HOOKS",
@@ -27,6 +29,8 @@ __all__ = [
 
 EAGER_MODE: list[Callable[[Runtime], EagerMode]] = []
 """Its one entry starts eager mode. That needs the executor, which stands on the app."""
+HOST: list[Callable[[], Callable[[Runtime], Host] | None]] = []
+"""Its one entry gives the class of Django's `Host`, once the program has configured Django."""
 SCHEDULER: list[Callable[[App, ExitStack], WorkerHook]] = []
 """Its one entry creates the hook that runs schedules in a worker, until the stack is closed."""
 WORKFLOW_HANDLE: list[Callable[[App, str | None, list[str] | None], object]] = []

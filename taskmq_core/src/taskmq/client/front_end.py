@@ -137,7 +137,8 @@ class FrontEnd:
 
     def implicit_connection(self) -> object | None:
         """The connection whose transaction a submit joins without ``connection=``."""
-        return None
+        host = self.app._runtime.current_host()
+        return host and host.implicit_connection()
 
     # -- running jobs ------------------------------------------------------------------------
 
@@ -351,7 +352,8 @@ class FrontEnd:
 
     def signal_transaction(self) -> AfterCommit | None:
         """The open transaction that a signal follows without ``connection=``, if any."""
-        return None
+        host = self.app._runtime.current_host()
+        return None if host is None else host.signal_transaction()
 
 
 def front_end_class_of(kind: type[App]) -> type[FrontEnd]:

@@ -24,7 +24,8 @@ from taskmq.transport import Delivery, Transport
 
 from .capability_checks import check_tasks_and_queues
 from .envelope_builder import EnvelopeBuilder
-from .extension_points import EAGER_MODE, NAMED_SINKS, SENTRY_HOOKS
+from .extension_points import EAGER_MODE, HOST, NAMED_SINKS, SENTRY_HOOKS
+from .host import Host
 from .job_limits import with_current_limits
 from .limit_declarations import NO_LIMITS, declared_limits
 from .optional_stores import make_cipher, make_offload, make_spool
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
 
     from .foreign_jobs import ForeignJobs
     from .front_end import FrontEnd
+    from .outbox import Outbox
 
 __all__ = ["Runtime"]
 
@@ -67,6 +69,10 @@ class Runtime(StoreAccess):
 
     reads_settings_later = False
     """Whether tasks can be registered before the app has its real settings."""
+
+    host: Host | None = None
+    seeks_host = False
+    """Whether the app gets a `host` once the program has configured Django."""
 
     host_loop: AbstractEventLoop | None = None
     """The event loop of the web application that is running in this process, if any. Eager mode and
@@ -252,9 +258,28 @@ class Runtime(StoreAccess):
 
     # -- the store ---------------------------------------------------------------------------
 
+    def current_host(self) -> Host | None:
+        """The `host`, after it has followed the test run. Django announces neither its setup nor a
+        test, so each use of the store checks."""
+        if self.seeks_host and "django.db" in sys.modules and (make := HOST[0]()):
+            with self._opening:
+                self.host, self.seeks_host = self.host or make(self), False
+        if self.host is not None:
+            self.host.follow_test_run()
+        return self.host
+
+    def follow_test_run(self) -> None:
+        self.current_host()
+
+    @property
+    def outboxes(self) -> list[Outbox]:
+        host = self.current_host()
+        return [*super().outboxes, *(host.outboxes() if host else ())]
+
     def _open(self) -> Transport:
         self.front_end.before_opening_store()
-        return super()._open()
+        store = self.host and self.host.test_store()
+        return super()._open() if store is None else store
 
     def _store_of_declarations(self) -> Transport | None:
         is_usable = self.front_end.has_native_tasks and not self._no_transport

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
@@ -63,6 +64,8 @@ class StoreAccess:
         self.plugins = Plugins()
         self.opened_store = given
         """`transport`, or ``None`` until it is opened."""
+        self.own_store: Transport | None = None
+        """The last store that `transport` has opened. A test helper may have replaced it."""
         self.is_store_given = given is not None
         self._wrappers: list[Callable[[Transport], Transport]] = []
         self._opening = SetupLock()
@@ -82,12 +85,14 @@ class StoreAccess:
     @property
     def transport(self) -> Transport:
         """The store, opened on first use. Raises `ConfigError` or `TransportError`."""
+        if "django.db" in sys.modules:  # saves most programs a call
+            self.follow_test_run()
         if self._no_transport:
             raise TransportError(self._no_transport)
         if self.opened_store is None:
             with self._opening:  # two threads must not end up with two stores
                 if self.opened_store is None:
-                    self.opened_store = self._wrapped(self._open())
+                    self.opened_store = self.own_store = self._wrapped(self._open())
         return self.opened_store
 
     def follow_test_run(self) -> None:
@@ -95,6 +100,7 @@ class StoreAccess:
 
     def loop_session(self) -> LoopSession | None:
         """The running event loop's access to the store, if that is open and provides it."""
+        self.follow_test_run()
         store = self.opened_store
         if not isinstance(store, HasLoopIO) or self._no_transport or self.eager is not None:
             return None
@@ -112,7 +118,9 @@ class StoreAccess:
         """See `App.wrap_transport`."""
         with self._opening:
             if self.opened_store is not None and not self.is_eager:
+                is_own = self.opened_store is self.own_store
                 self.opened_store = checked(wrapper(self.opened_store))
+                self.own_store = self.opened_store if is_own else self.own_store
             self._wrappers.append(wrapper)
 
     def _wrapped(self, store: Transport) -> Transport:

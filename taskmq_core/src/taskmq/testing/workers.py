@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any, Literal
 
 from taskmq.app import App
+from taskmq.base.clock import StoppableClock
 from taskmq.base.durations import Duration
 from taskmq.base.threads.event_loops import LoopThread, running_loop
 from taskmq.base.units import to_seconds
@@ -82,6 +83,7 @@ def worker_for(
     ``app`` can be a Celery app. The worker then runs its Celery tasks and its native ones.
     """
     app = app if isinstance(app, App) else app._taskmq_engine()
+    app._runtime.follow_test_run()
     app.load()
     config = app.config.replace(
         pool=pool or "solo",
@@ -159,8 +161,8 @@ class WorkerDriver:
     def advance(self, seconds: Duration) -> WorkerReport:
         """Advance the fake clock, running each job at the exact time it becomes due.
 
-        This includes retries and the runs of schedules. Raises ``TypeError`` if the app's
-        clock is not a `FakeClock`.
+        This includes retries and the runs of schedules. Raises ``TypeError`` unless the app has a
+        `FakeClock`, or the store of a Django test, whose clock stops at the first call.
         """
         return self._drive(partial(self._advance, seconds))
 
@@ -169,7 +171,11 @@ class WorkerDriver:
         return await self._adrive(partial(self._advance, seconds))
 
     def _advance(self, seconds: Duration, loop: LoopOfTest | None) -> WorkerReport:
-        clock = fake_clock_of(self._app._runtime.clock)
+        self._app._runtime.follow_test_run()
+        own = self._app._runtime.clock
+        if isinstance(own, StoppableClock) and fake_clock_of(own) is None:
+            own.follow(FakeClock(own.now()))
+        clock = fake_clock_of(own)
         if clock is None:
             raise TypeError(
                 f"advance() moves a FakeClock, and the clock of this app is a "

@@ -14,7 +14,6 @@ from asgiref.sync import SyncToAsync, sync_to_async
 from django.db.backends.signals import connection_created
 from django.db.transaction import Atomic
 
-from taskmq.base.drivers.django_private import is_from_test_case
 from taskmq.errors import StepError
 
 from .base import (
@@ -26,7 +25,8 @@ from .base import (
     current_caller,
     running_step,
 )
-from .django_connections import atomic_blocks_of, used_connections
+from .django_connections import used_connections
+from .django_tests import is_in_test_case, on_commit, own_blocks
 from .drivers import is_in_transaction, is_sqlite
 from .mysql import MYSQL, ask_mysql
 from .probes import ask_postgres, is_setting, is_uncounted_write
@@ -49,15 +49,7 @@ def open_transactions() -> list[Any]:
 
     The blocks that ``django.test.TestCase`` opens around a test never commit, and do not count.
     """
-    return [
-        connection
-        for connection in used_connections()
-        if not all(map(_is_from_test_case, atomic_blocks_of(connection)))
-    ]
-
-
-def _is_from_test_case(block: object) -> bool:
-    return block is not None and is_from_test_case(block)
+    return [each for each in used_connections() if own_blocks(each)]
 
 
 def after_commit(transactions: Sequence[Any], callback: Callable[[], object]) -> None:
@@ -73,15 +65,12 @@ def after_commit(transactions: Sequence[Any], callback: Callable[[], object]) ->
             callback()
 
     for connection in transactions:
-        connection.on_commit(committed)
+        on_commit(connection, committed)
 
 
 def in_last_transaction(transactions: Sequence[Any], write: Callable[[Any], object]) -> None:
     """Call ``write`` with the connection that commits last, as soon as the others have committed.
     It is not called if any of them has rolled back this point."""
-    if len(transactions) == 1:
-        write(transactions[0])
-        return
 
     def committed() -> None:
         left = [each for each in transactions if commits[each].state is not CommitState.COMMITTED]
@@ -254,8 +243,8 @@ class _Atomic(Transaction):
     @property
     def connection(self) -> object | None:
         connection: object = self._connection
-        is_in_test = any(map(_is_from_test_case, atomic_blocks_of(self._connection)))
-        return None if is_in_test or self._connection.needs_rollback else connection
+        is_usable = not is_in_test_case(connection) and not self._connection.needs_rollback
+        return connection if is_usable else None
 
     @property
     def locked_file(self) -> str | None:

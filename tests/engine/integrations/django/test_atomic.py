@@ -87,15 +87,13 @@ def test_a_job_that_commits_in_a_store_outage_runs_later(project, start_service,
     assert "0 jobs to be stored" in project.manage("taskmq", "outbox", "list")
 
 
-def test_a_missing_migration_fails_the_check_and_the_submit_but_not_migrate(project):
-    for command in (["check"], ["shell", "-c", ORDER.replace("Order.objects.create().pk", "1")]):
-        done = project.run("manage.py", *command)
-        assert done.returncode == 1
-        assert "needs the outbox table taskmq_django_outbox: run manage.py migrate" in done.stderr
+def test_a_missing_migration_fails_only_the_submit(project):
+    assert "no issues" in project.manage("check")
+    done = project.run("manage.py", "shell", "-c", ORDER.replace("Order.objects.create().pk", "1"))
+    assert "needs the outbox table taskmq_django_outbox: run manage.py migrate" in done.stderr
     assert "No changes" in project.manage("makemigrations", "--check", "taskmq")
     project.manage("taskmq", "worker", "--until-idle")
     project.manage("migrate")
-    assert "no issues" in project.manage("check")
 
 
 BACKFILL = """
@@ -145,6 +143,126 @@ def test_a_worker_does_not_relay_the_rows_of_a_replica(project, start_service):
         project.configure(DATABASE=database_at(server.url))
         project.manage("taskmq", "worker", "--until-idle")
         assert ("ship" in project.manage("taskmq", "jobs")) is has_run
+
+
+REQUESTS = """
+from contextlib import suppress
+from django.db import transaction
+from django.test import Client
+from shop.tasks import echo
+from taskmq.integrations.django import app
+from taskmq.records import JobFilter
+
+client = Client(raise_request_exception=False)
+for query in ("key=first", "key=declined&fail", "key=second"):
+    client.get(f"/order?{query}")
+with suppress(ZeroDivisionError), transaction.atomic("reports"), transaction.atomic():
+    transaction.on_commit(lambda: 1 / 0)  # the submitter dies right after the commit
+    echo.submit(1, key="left")
+with transaction.atomic("reports"):
+    job = echo.submit(1, key="only-reads")
+    assert job.state == "UNKNOWN"
+for outbox in app._runtime.outboxes:
+    outbox.flush()
+keys = ["first", "declined", "second", "left", "only-reads"]
+print(*(key for key in keys if app.transport.find(JobFilter(key=key))))
+"""
+READ_ONLY = {
+    "sqlite-mode": {"NAME": "file:shop.db?mode=ro"},
+    "sqlite-pragma": {"OPTIONS": {"init_command": "PRAGMA query_only = 1"}},
+    "postgres-setting": {"OPTIONS": {"options": "-c default_transaction_read_only=on"}},
+    "postgres-role": {"OPTIONS": {"options": "-c role=pg_read_all_data"}},
+    "mariadb-session": {"OPTIONS": {"init_command": "SET SESSION TRANSACTION READ ONLY"}},
+}
+
+
+@pytest.mark.every_environment
+@pytest.mark.parametrize(
+    ("database", "kind"), [(x.partition("-")[0], x) for x in READ_ONLY], indirect=["database"]
+)
+def test_a_read_only_alias_does_not_hold_the_job(project, database, kind):
+    sqlite = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}
+    default = (database or sqlite) | {"ATOMIC_REQUESTS": True}
+    aliases = [("default", default), ("reports", default | READ_ONLY[kind])]
+    project.configure(DATABASE=database)
+    project.manage("migrate", "--run-syncdb")
+    for order in (aliases, aliases[::-1]):
+        store = {"TRANSPORT": f"sqlite:///{order[0][0]}.db"}
+        project.configure(DATABASE=database, DATABASES=dict(order), TASKMQ=store)
+        keys = project.manage("shell", "-c", REQUESTS).splitlines()[-1]
+        assert keys == "first second left only-reads"
+
+
+TURNS_READ_ONLY = """
+from django.db import connections, transaction
+from shop.tasks import echo
+for statement in ("SELECT 1", "SET TRANSACTION READ ONLY"):
+    with transaction.atomic("reports"):
+        connections["reports"].cursor().execute(statement)
+        with transaction.atomic():
+            job = echo.delay(1)
+        connections["reports"].cursor().execute("SELECT 1")
+    print(job.state)
+"""
+
+
+def test_a_job_outlives_an_alias_that_turns_read_only(project, postgres_url):
+    project.configure(DATABASES=dict.fromkeys(["default", "reports"], database_at(postgres_url)))
+    project.manage("migrate")
+    assert project.manage("shell", "-c", TURNS_READ_ONLY).split()[-2:] == ["QUEUED"] * 2
+
+
+PLAIN = """
+import django
+from contextlib import suppress
+from taskmq import App, Config
+
+app = App(Config(transport={store!r}, publish_timeout=0.1))
+note = app.task(name="note")(lambda: None)
+django.setup()
+from asgiref.sync import async_to_sync
+from django.db import transaction
+
+async def submit():
+    return await note.adelay()
+
+jobs = []
+for is_undone in (True, False):
+    with transaction.atomic():
+        jobs += [async_to_sync(submit)(), note.delay(), *note.submit_many([()])]
+        assert jobs[-1].state == "UNKNOWN"
+        transaction.set_rollback(is_undone)
+with suppress(ZeroDivisionError), transaction.atomic():
+    transaction.on_commit(lambda: 1 / 0)
+    jobs.append(note.delay())
+print(*(job.state for job in jobs))
+"""
+
+
+@pytest.mark.parametrize(
+    ("store", "apps", "after_crash"),
+    [
+        ("own.db", ["taskmq.integrations.django"], "QUEUED"),
+        ("shop.db", [], "QUEUED"),
+        ("own.db", [], "UNKNOWN"),
+    ],
+)
+def test_a_plain_app_follows_the_transaction(project, store, apps, after_crash):
+    project.configure(INSTALLED_APPS=[*apps, "shop"])
+    project.manage("migrate")
+    done = project.run("-c", PLAIN.format(store=f"sqlite:///{store}"))
+    assert done.stdout.split() == ["UNKNOWN"] * 3 + ["QUEUED"] * 3 + [after_crash], done.stderr
+
+
+def test_a_plain_app_without_the_outbox_fails_before_the_commit_in_an_outage(
+    project, start_service, redis_server
+):
+    proxy = start_service(services.Proxy, redis_server)
+    proxy.refuse()
+    project.configure(INSTALLED_APPS=[])
+    error = project.run("-c", PLAIN.format(store=proxy.url)).stderr
+    assert "TransportUnavailable" in error
+    assert "in submit\n" in error
 
 
 CONVERTED = """

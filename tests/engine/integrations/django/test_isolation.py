@@ -9,7 +9,7 @@ import django
 django.setup()
 from django.core.mail import get_connection
 from django.test.utils import setup_test_environment, teardown_test_environment
-from isolated_tests import app, erase
+from isolated_tests import app, erase, note
 """
 
 
@@ -27,19 +27,20 @@ def run(project, code):
 @pytest.mark.parametrize("options", [[], ["--reverse"], ["--parallel", "2"]])
 def test_the_runner_leaves_the_real_store_empty(project, options):
     project.manage("test", "isolated_tests", *options)
-    assert (jobs_in(project, "jobs.db"), jobs_in(project, "named.db")) == (0, 1)
+    assert [jobs_in(project, f"{name}.db") for name in ("jobs", "plain", "named")] == [0, 0, 2]
 
 
 def test_an_open_store_is_left_for_the_test_run_and_used_again_after_it(project):
     code = """
-erase.delay(1)
-setup_test_environment()
-erase.delay(2), erase.submit_many([(3,)])
-teardown_test_environment()
-erase.delay(4)
+for task in (erase, note):
+    task.delay(1)
+    setup_test_environment()
+    task.delay(2), task.submit_many([(3,)])
+    teardown_test_environment()
+    task.delay(4)
 """
     run(project, code)
-    assert jobs_in(project, "jobs.db") == 2
+    assert (jobs_in(project, "jobs.db"), jobs_in(project, "plain.db")) == (2, 2)
 
 
 def test_the_real_spool_outbox_and_payloads_are_not_used(project):

@@ -9,20 +9,18 @@ from typing import Any
 
 from django.apps import AppConfig
 from django.core import checks
-from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections
+from django.db import connections
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate
 
 from taskmq import ConfigError
 from taskmq.base.urls import without_passwords
 
-from .outbox_table import TABLE, VENDORS, missing_table
 from .permissions import create_after_migrate
 from .project import get_app
 from .transactions import connects_to
 
-__all__ = ["TaskmqConfig", "check_outbox"]
+__all__ = ["TaskmqConfig"]
 
 
 class TaskmqConfig(AppConfig):  # type: ignore[misc]  # Django has no type annotations
@@ -56,30 +54,6 @@ def check_settings(**_: Any) -> list[Any]:
     except ConfigError as error:
         return [checks.Error(str(error), id="taskmq.E001")]
     return []
-
-
-def check_outbox(databases: Collection[str] | None = None, **_: Any) -> list[Any]:
-    """Report the reachable databases in which a submit would find no outbox table."""
-    aliases: list[str] = []
-    with suppress(ConfigError):  # `check_settings` reports it.
-        app = get_app()
-        if app.is_atomic and not (
-            app._runtime.is_eager or app.config.transport.startswith("memory:")
-        ):
-            aliases = [each.table.alias for each in app._tables.in_use]
-    aliases = [each for each in aliases if databases is None or each in databases]
-    return [checks.Error(missing_table(x), id="taskmq.E003") for x in aliases if _lacks_table(x)]
-
-
-def _lacks_table(alias: str) -> bool:
-    """Apart from the default, only a database that has been migrated before counts."""
-    try:
-        connection = connections[alias]
-        tables = connection.introspection.table_names()
-    except (DatabaseError, ImproperlyConfigured):
-        return False
-    is_migrated = alias == DEFAULT_DB_ALIAS or "django_migrations" in tables
-    return is_migrated and connection.vendor in VENDORS and TABLE not in tables
 
 
 def create_outbox_first(using: str, plan: Collection[tuple[Any, bool]] = (), **_: Any) -> None:

@@ -8,16 +8,21 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.conf import UserSettingsHolder, global_settings, settings
 
 from taskmq import Config, ConfigError
+from taskmq.base.clock import StoppableClock, SystemClock
 from taskmq.base.drivers.django_private import has_test_environment
-from taskmq.base.first_use import once
+from taskmq.base.first_use import SetupLock, once
 from taskmq.base.given_transport import GivenTransport
+from taskmq.client.runtime import Runtime
+from taskmq.integrations.app_settings import config_fields
+from taskmq.transport import Transport, known_capabilities
+from taskmq.transports.memory import MemoryTransport
 
-__all__ = ["MEMORY", "config_for_tests", "current_test", "tests_are_running"]
+__all__ = ["Isolation", "config_for_tests", "test_settings", "tests_are_running"]
 
 MEMORY = "memory://"
 STORES = ("transport", "outbox", "spool", "payload_store")
@@ -31,6 +36,90 @@ def tests_are_running() -> bool:
     if "pytest_django.plugin" in sys.modules and "PYTEST_VERSION" in os.environ:
         return True
     return has_test_environment(sys.modules.get("django.test.utils"))
+
+
+class Isolation:
+    """Gives one app the memory store and the clock of the current test."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._real_clock = runtime.real_clock
+        self._replaced: str | None = None
+        """The URL that the test's store stands for."""
+        self._opened_in: _Test | None = None
+        self._is_under_test = self._is_switching = False
+        self._real: tuple[Config, Transport | None] | None = None
+        self._lock = SetupLock()
+
+    def follow_test_run(self) -> None:
+        """For an app whose config does not come from Django's settings."""
+        if self._is_under_test != tests_are_running():
+            with self._lock:
+                if self._is_under_test != tests_are_running() and not self._is_switching:
+                    self._is_switching = True  # closing the app may use its store
+                    try:
+                        self._restore() if self._is_under_test else self._isolate()
+                        self._is_under_test = not self._is_under_test
+                    finally:
+                        self._is_switching = False
+        if self._is_under_test:
+            self.follow_test()
+
+    def _isolate(self) -> None:
+        runtime, config = self._runtime, self._runtime.config
+        given = runtime.opened_store if runtime.is_store_given else None
+        if given is not None:
+            is_real = known_capabilities(given).shared
+        elif isinstance(config.transport, GivenTransport):
+            is_real = known_capabilities(config.transport.instance).shared
+        else:
+            is_real = config.transport not in ("", MEMORY, test_settings().get("transport"))
+        if is_real:
+            self._real = (config, given)
+            if given is not None:
+                runtime.opened_store = None  # it could not be opened again
+            self._switch(config_for_tests(lambda: config, {}), config.transport)
+
+    def _restore(self) -> None:
+        if self._real is not None:
+            (config, given), self._real = self._real, None
+            self._switch(config, None)
+            self._runtime.opened_store = given
+
+    def _switch(self, config: Config, replaced: str | None) -> None:
+        self.prepare(config, replaced)
+        offload = self._runtime.offload
+        given = offload.store if offload and not config.payload_store else None
+        self._runtime.reconfigure(config, given)
+
+    def prepare(self, config: Config, replaced: str | None) -> None:
+        """Call this before the app gets ``config``. In a test run, ``replaced`` is its real URL."""
+        is_memory = replaced is not None and config.transport == MEMORY
+        self._replaced = replaced if is_memory and replaced != MEMORY else None
+        has_test_clock = is_memory and type(self._real_clock) is SystemClock
+        self._runtime.real_clock = _tests().clock if has_test_clock else self._real_clock
+
+    def follow_test(self) -> None:
+        """Leave the store of an earlier test, unless a worker that outlives that test needs it."""
+        runtime, test, store = self._runtime, _tests().current(), self._runtime.own_store
+        is_stale = self._opened_in not in (None, test) and store is runtime.opened_store
+        if is_stale and store is not None and not store.workers():
+            self._opened_in = None
+            runtime.app.close()
+
+    def open_store(self) -> Transport | None:
+        """Apps that share a real store share the test's store too."""
+        self._opened_in = None
+        if self._replaced is None or self._runtime.is_eager:
+            return None
+        self._opened_in = test = _tests().current()
+        return test.stores.setdefault(self._replaced, MemoryTransport(self._runtime.clock))
+
+
+def test_settings() -> dict[str, Any]:
+    """The fields of `Config` in ``TASKMQ["TEST"]``. Raises `ConfigError`."""
+    given = getattr(settings, "TASKMQ", {})
+    return config_fields(given.get("TEST", given.get("test", {})), "settings.TASKMQ['TEST']")
 
 
 def config_for_tests(read: Callable[[], Config], test: Mapping[str, Any]) -> Config:
@@ -77,26 +166,36 @@ def _payload_folder() -> tempfile.TemporaryDirectory[str]:
     return folder
 
 
-def current_test() -> tuple[str, int]:
-    """A value that changes when the next test starts, under pytest or Django's runner."""
-    node_id, _, _phase = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")
-    return node_id, _test_counter().started
+class _Test(NamedTuple):
+    name: tuple[str, int]
+    stores: dict[str, Transport]
 
 
-class _TestCounter:
-    """Counts Django's test cases as they start. Django has no hook for that."""
+class _Tests:
+    """Follows the tests of pytest and of Django's runner, which has no hook for their start."""
 
     def __init__(self) -> None:
         from django.test import SimpleTestCase  # only a test run needs it
 
-        self.started = 0
+        self.clock = StoppableClock()
+        self._started = 0
+        self._current = _Test(("", -1), {})
+        self._lock = SetupLock()
         call = SimpleTestCase.__call__
 
         def counted(test: object, *args: Any, **kwargs: Any) -> Any:
-            self.started += 1
+            self._started += 1
             return call(test, *args, **kwargs)
 
         SimpleTestCase.__call__ = counted
 
+    def current(self) -> _Test:
+        node_id, _, _phase = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")
+        with self._lock:
+            if self._current.name != (node_id, self._started):
+                self._current = _Test((node_id, self._started), {})
+                self.clock.reset()
+            return self._current
 
-_test_counter = once(_TestCounter)
+
+_tests = once(_Tests)

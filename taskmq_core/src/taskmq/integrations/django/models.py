@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from django.db import models
 
-from .outbox_table import TABLE
+from .table_access import TABLE
 
 __all__ = ["OutboxJob"]
 

@@ -7,9 +7,10 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
-from django.db import connections
+from django.db import DatabaseError, connections, transaction
 
 from taskmq.client.enqueue import OwnOutbox
 from taskmq.client.optional_stores import backlog_cipher
@@ -17,7 +18,7 @@ from taskmq.client.outbox import Outbox
 from taskmq.client.outbox.backlog import BacklogPart
 from taskmq.client.spool import Batch, Forwarder
 from taskmq.config import Config
-from taskmq.errors import TaskmqError
+from taskmq.errors import ConfigError, TaskmqError
 from taskmq.jobs.documents import DocumentChange
 from taskmq.jobs.envelope import Sealed
 from taskmq.transactions.django import in_last_transaction
@@ -142,11 +143,22 @@ class OutboxSubmit(OwnOutbox):
             outbox = self._outboxes[connection]
             outbox.write_in_transaction(jobs, documents, now, lambda each: self.on_stored(each))
 
+        def write_late(connection: Any) -> None:
+            """The others have committed, so the job must outlive a refusal, as after a failover."""
+            try:
+                with transaction.atomic(connection.alias):
+                    write(connection)
+            except (ConfigError, DatabaseError):
+                other = next(each for each in self._outboxes if each is not connection)
+                connection.on_commit(partial(transaction.atomic(other.alias)(write), other))
+
         if jobs:
             next(iter(self._outboxes.values())).check_known(jobs, self._pending)
-            if len(self._outboxes) > 1:
+            if len(self._outboxes) == 1:
+                write(*self._outboxes)
+            else:
                 _unwritten.update((job.envelope.id, self) for job in jobs)
-            in_last_transaction(list(self._outboxes), write)
+                in_last_transaction(list(self._outboxes), write_late)
         return [Enqueued(job.envelope.id, True) for job in jobs]
 
     def _pending(self, job_ids: Sequence[str]) -> set[str]:

@@ -10,7 +10,7 @@ from contextlib import contextmanager, nullcontext
 from typing import Any, TypeVar
 
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import OperationalError, ProgrammingError, connections, transaction
+from django.db import DatabaseError, connections, transaction
 
 from taskmq.base.warn_once import warn_once
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable
@@ -25,22 +25,17 @@ from taskmq.transport.outbox_table import (
     pages,
 )
 
-__all__ = ["TABLE", "VENDORS", "DjangoOutboxTable", "missing_table"]
+from .table_access import TABLE, Access, access_of
+
+__all__ = ["DjangoOutboxTable"]
 
 T = TypeVar("T")
 
-TABLE = "taskmq_django_outbox"
-VENDORS = ("mysql", "postgresql", "sqlite")
 INSERT = (
     f"INSERT INTO {TABLE} (channel, batch, created_at, id, workflow, envelope, extras) "  # noqa: S608  # a constant
-    "VALUES (%s, %s, %s, %s, %s, %s, %s)"
+    "VALUES (?, ?, ?, ?, ?, ?, ?)"
 )
-NUMBER_BATCH = f"UPDATE {TABLE} SET batch = place WHERE place = %s"  # noqa: S608  # a constant
-IS_READ_ONLY = {
-    "mysql": "SELECT @@read_only + 0",
-    "postgresql": "SELECT pg_is_in_recovery()",
-    "sqlite": "PRAGMA query_only",
-}
+NUMBER_BATCH = f"UPDATE {TABLE} SET batch = place WHERE place = ?"  # noqa: S608  # a constant
 TIME = {
     "mysql": "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) / 1e6",
     "postgresql": POSTGRES_TIME,
@@ -48,18 +43,12 @@ TIME = {
 SWEEP_INTERVAL = 3.0
 """Seconds between a worker's checks for rows that their submitter has left."""
 RECHECK_INTERVAL = 60.0
-"""Seconds for which a replica, or a database without the table, is left alone."""
+"""Seconds for which a read-only database, or one without the table, is left alone."""
 RELAY_LEASE = 3.0
 
 
-def missing_table(alias: str) -> str:
-    """What to do about a database without the table."""
-    option = "" if alias == "default" else f" --database {alias}"
-    return f"the database {alias!r} needs the outbox table {TABLE}: run manage.py migrate{option}"
-
-
 class DjangoOutboxTable(OutboxTable):
-    """A database without the table, and a replica, are an empty outbox.
+    """A database without the table, and a read-only one, are an empty outbox.
 
     ``uncommitted`` gives the batches that the calling thread's open transaction has written. Its
     connection sees their rows, which must not be read or relayed yet.
@@ -78,7 +67,7 @@ class DjangoOutboxTable(OutboxTable):
         self._store = store
         self._uncommitted = uncommitted
         self._sweep_interval = max(SWEEP_INTERVAL, idle_interval or 0.0)
-        self._is_usable = False
+        self._access = Access()
         self._recheck_at = 0.0
         self._relay_id = new_id()
 
@@ -88,30 +77,39 @@ class DjangoOutboxTable(OutboxTable):
         It reads nothing first: on SQLite, a write after a read does not wait for other writers.
         """
         first, *others = rows
-        has_returning = connection.vendor == "postgresql"
+        has_returning, insert = connection.vendor == "postgresql", self._sql(INSERT)
         try:
             with transaction.mark_for_rollback_on_error(self.alias), connection.cursor() as cursor:
                 cursor.execute(
-                    INSERT + " RETURNING place" * has_returning, (self._channel, 0, now, *first)
+                    insert + " RETURNING place" * has_returning, (self._channel, 0, now, *first)
                 )
                 batch: int = cursor.fetchone()[0] if has_returning else cursor.lastrowid
-                cursor.execute(NUMBER_BATCH, (batch,))
+                cursor.execute(self._sql(NUMBER_BATCH), (batch,))
                 if others:
-                    cursor.executemany(INSERT, [(self._channel, batch, now, *x) for x in others])
-        except (OperationalError, ProgrammingError) as error:
+                    cursor.executemany(insert, [(self._channel, batch, now, *x) for x in others])
+        except DatabaseError as error:
+            self._access = self._access._replace(may_insert=False)  # the next submit asks again
+            self._recheck_at = 0.0
             if TABLE not in str(error):
                 raise
+            option = "" if self.alias == "default" else f" --database {self.alias}"
             reason = str(error).partition("\n")[0]
-            raise ConfigError(f"{missing_table(self.alias)} ({reason})") from error
-        self._is_usable = True
+            raise ConfigError(
+                f"the database {self.alias!r} needs the outbox table {TABLE}: run manage.py "
+                f"migrate{option}, and let the database user write to it ({reason})"
+            ) from error
         return batch
 
-    def is_usable(self) -> bool:
-        """Whether the database has the table, and accepts writes. Raises `TransportError`."""
-        if not self._is_usable and time.monotonic() >= self._recheck_at:
-            self._is_usable = self._run(_has_writable_table)
+    def access(self, connection: Any = None, *, recheck: bool = False) -> Access:
+        """What the database has allowed. ``recheck`` asks again at once after a refusal. Without
+        the connection of a submit, errors become `TransportError`."""
+        if not self._access.may_insert and (recheck or time.monotonic() >= self._recheck_at):
+            self._access = self._run(access_of) if connection is None else access_of(connection)
             self._recheck_at = time.monotonic() + RECHECK_INTERVAL
-        return self._is_usable
+        return self._access
+
+    def _sql(self, statement: str) -> str:
+        return statement.replace("?", "%s").replace(TABLE, self._access.table.replace("%", "%%"))
 
     def ids_within(self, connection: object, job_ids: Sequence[str]) -> set[str]:
         found = (self._select("id", f"id IN {marks}", *ids) for marks, ids in pages(job_ids))
@@ -180,25 +178,25 @@ class DjangoOutboxTable(OutboxTable):
     def _execute(self, statement: str, values: Sequence[object]) -> list[tuple[Any, ...]]:
         def select(connection: Any) -> list[tuple[Any, ...]]:
             with connection.cursor() as cursor:
-                cursor.execute(statement.replace("?", "%s"), values)
+                cursor.execute(self._sql(statement), values)
                 return list(cursor.fetchall())
 
-        return self._run(select) if self.is_usable() else []
+        return self._run(select) if self.access().may_relay else []
 
     def _change(self, action: str, new: Sequence[object], where: str, *values: object) -> int:
         def change(connection: Any) -> int:
             with connection.cursor() as cursor:
                 if connection.vendor != "mysql":
-                    statement = f"{action} WHERE channel = ? AND {where}".replace("?", "%s")
+                    statement = self._sql(f"{action} WHERE channel = ? AND {where}")
                     cursor.execute(statement, (*new, self._channel, *values))
                     return int(cursor.rowcount)
                 # InnoDB would lock every row that it scans, and so wait for open transactions.
                 rows = [(*new, *place) for place in self._select("place", where, *values)]
                 with transaction.atomic(self.alias) if len(rows) > 1 else nullcontext():
-                    cursor.executemany(f"{action} WHERE place = ?".replace("?", "%s"), rows)
+                    cursor.executemany(self._sql(f"{action} WHERE place = ?"), rows)
                 return len(rows)
 
-        return self._run(change) if self.is_usable() else 0
+        return self._run(change) if self.access().may_relay else 0
 
     def _run(self, work: Callable[[Any], T]) -> T:
         """A connection that was opened for ``work`` is closed, so idle workers hold none."""
@@ -220,14 +218,6 @@ class DjangoOutboxTable(OutboxTable):
             raise TransportUnavailable(
                 f"cannot use the outbox in the database {self.alias!r}: {error}"
             ) from error
-
-
-def _has_writable_table(connection: Any) -> bool:
-    if connection.vendor not in VENDORS or TABLE not in connection.introspection.table_names():
-        return False
-    with connection.cursor() as cursor:
-        cursor.execute(IS_READ_ONLY[connection.vendor])
-        return not cursor.fetchone()[0]
 
 
 class _Timer:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pkgutil
 from collections.abc import Mapping
-from typing import Any
 
 from django.conf import settings
 
 from taskmq import ConfigError
 from taskmq.base.first_use import once
-from taskmq.integrations.app_settings import AppSettings, config_fields, read_settings
+from taskmq.integrations.app_settings import AppSettings, read_settings
 from taskmq.tasks.adoption import adopter
 
+from .isolation import test_settings
 from .lazy_app import DjangoApp
 
 __all__ = ["active_app", "app_path", "get_app", "project_settings"]
@@ -62,14 +62,9 @@ def project_settings() -> AppSettings:
     """Validate the ``TASKMQ`` setting. Raises `ConfigError`."""
     given = getattr(settings, "TASKMQ", {})
     if isinstance(given, Mapping):
-        _test_settings()  # A mistake in them shows before the tests run.
+        test_settings()  # A mistake in them shows before the tests run.
         given = {key: value for key, value in given.items() if key not in TEST_KEYS}
     return read_settings(given, WHERE)
-
-
-def _test_settings() -> dict[str, Any]:
-    given = getattr(settings, "TASKMQ", {})
-    return config_fields(given.get("TEST", given.get("test", {})), f"{WHERE}['TEST']")
 
 
 @once
@@ -79,7 +74,7 @@ def _configured_app() -> DjangoApp:
         include=lambda: project_settings().include,
         router=lambda: project_settings().router,
         schedules=lambda: project_settings().schedules,
-        test=_test_settings,
+        test=test_settings,
     )
     # A new child process cannot import the project's modules before Django is set up.
     app._runtime.front_end.child_factory = lambda: (ENTRY_POINT, None)

@@ -101,7 +101,7 @@ class TaskmqBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no typ
         now = app._runtime.clock.now()
         request, call = self._prepare(app, task, args, kwargs, now)
         result = new_result(task, request, call.submit().id, now)
-        if may_be_in_transaction() and (transactions := app._followed_transactions()):
+        if may_be_in_transaction() and (transactions := app._host.transactions()):
             after_commit(transactions, lambda: self._announce(result))
         else:
             self._announce(result)

@@ -54,8 +54,6 @@ def followed_transactions() -> list[Any]:
 
 def can_store_jobs(connection: Any, app: App) -> bool:
     """Whether the app's outbox or store is in the connection's database."""
-    if app._runtime.is_eager:
-        return False
     outbox, store = app.config.outbox, app.config.transport
     if outbox is not None and connects_to(connection, outbox):
         return True

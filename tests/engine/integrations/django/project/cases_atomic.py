@@ -170,8 +170,8 @@ class InTestCase(TestCase):
     def test_the_transaction_of_the_test_does_not_hold_jobs_back(self):
         assert ship.delay(Order.objects.create().pk).get() == 1
 
-    def test_a_block_inside_the_test_runs_its_jobs_with_the_commit_callbacks(self):
-        with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
+    def test_a_block_inside_the_test_runs_its_jobs_when_it_ends(self):
+        with transaction.atomic():
             job = echo.delay(1)
         assert job.get() == 1
 

@@ -234,13 +234,13 @@ def test_the_table_holds_no_plain_arguments_with_encryption():
 class InTestCase(TestCase):
     databases = "__all__"
 
-    def test_an_inner_block_relays_with_the_commit_callbacks(self):
-        with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
+    def test_an_inner_block_stores_its_jobs_when_it_ends(self):
+        with transaction.atomic():
             job = note.delay(Order.objects.create().pk)
         assert app.transport.get([job.id]) != [None]
 
 
 def test_the_table_tells_the_databases_time():
-    (outbox, *_) = app._tables.in_use
+    (outbox, *_) = app._runtime.outboxes
     before = time.time()
     assert before - 0.01 <= outbox.table.server_time(None) <= time.time() + 0.01

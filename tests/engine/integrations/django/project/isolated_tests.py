@@ -1,10 +1,13 @@
 """Run by ``manage.py test``. Their jobs must not reach the project's store."""
 
 import asyncio
+import tempfile
+from contextlib import suppress
 
 from django.conf import settings
-from django.db import transaction
+from django.db import connection, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
+from shop.models import Order
 
 import taskmq
 from taskmq.integrations.django import app
@@ -16,8 +19,133 @@ def erase(pk):
     return pk
 
 
+plain = taskmq.App(taskmq.Config(transport="sqlite:///plain.db"))
+note = plain.task(name="note")(lambda value: value)
+
+
+@taskmq.task(retry=taskmq.Retry(max_attempts=3, base=60, jitter=False))
+def hopeless():
+    raise OSError
+
+
 def stored():
     return len(list(app.jobs(task=erase)))
+
+
+class Blocks(TestCase):
+    databases = "__all__"
+    app, task = app, erase
+
+    @classmethod
+    def setUpTestData(cls):
+        with transaction.atomic():
+            assert cls.task.delay(0).state == "UNKNOWN"
+
+    def values(self):
+        with worker_for(self.app) as worker:
+            worker.run_until_idle()
+        return sorted(job.get() for job in self.app.jobs())
+
+    def test_the_outermost_block_submits(self):
+        with transaction.atomic():
+            with transaction.atomic():
+                self.task.delay(1)
+            with suppress(OSError), transaction.atomic():
+                self.task.delay(2)
+                raise OSError
+            assert self.values() == []
+        assert self.values() == [1]
+
+    def test_a_rollback_discards(self):
+        with transaction.atomic():
+            self.task.delay(1)
+            transaction.set_rollback(True)
+        assert self.values() == []
+
+    def test_a_block_without_a_savepoint(self):
+        with self.assertNumQueries(0), transaction.atomic(savepoint=False):
+            self.task.delay(1)
+        with suppress(OSError), transaction.atomic(savepoint=False):
+            self.task.delay(2)
+            raise OSError
+        assert connection.needs_rollback
+        assert self.values() == [1]
+
+    def test_two_databases(self):
+        with transaction.atomic("other"):
+            with transaction.atomic():
+                self.task.delay(1)
+            assert self.values() == []
+        assert self.values() == [1]
+
+    def test_captured_callbacks_submit_once_and_others_still_wait(self):
+        calls = []
+        with self.captureOnCommitCallbacks(execute=True) as callbacks:
+            with transaction.atomic():
+                self.task.delay(1)
+                transaction.on_commit(lambda: calls.append("own"))
+            assert calls == []
+        assert (self.values(), calls, len(callbacks)) == ([1], ["own"], 2)
+
+    def test_a_given_connection(self):
+        self.task.submit(1, connection=connection)
+        with transaction.atomic():
+            self.task.submit(2, connection=connection)
+        assert self.values() == [1, 2]
+
+    def test_advance_needs_no_other_clock(self):
+        job = self.task.options(eta="1h").delay(1)
+        with worker_for(self.app) as worker:
+            worker.advance("59m")
+            assert job.state == "QUEUED"
+            worker.advance("1m")
+        assert job.get() == 1
+
+    def test_the_clock_runs_until_it_is_advanced(self):
+        job = self.task.options(eta=0.05).delay(1)
+        with worker_for(self.app) as worker:
+            worker.run_until_idle(60)
+        assert job.get() == 1
+
+
+class BlocksOfAPlainApp(Blocks):
+    app, task = plain, note
+
+    def test_apps_with_one_url_share_the_tests_store(self):
+        with tempfile.TemporaryDirectory() as folder:
+            config = taskmq.Config(transport=f"sqlite:///{folder}/jobs.db")
+            with taskmq.App(config) as producer, taskmq.App(config) as reader:
+                assert reader.result(producer.call("any").submit().id).state == "QUEUED"
+
+    def test_a_store_that_the_settings_name_for_tests_is_used(self):
+        url = "sqlite:///named.db"
+        with override_settings(TASKMQ={**settings.TASKMQ, "TEST": {"TRANSPORT": url}}):
+            taskmq.App(taskmq.Config(transport=url)).call("any").submit()
+
+
+class Views(TestCase):
+    def ship(self):
+        with worker_for(app) as worker:
+            return worker.run_until_idle().processed
+
+    def test_the_job_of_a_view_runs_unless_the_view_fails(self):
+        self.client.raise_request_exception = False
+        self.client.get("/order?key=paid")
+        with self.assertLogs("django.request"):
+            self.client.get("/order?key=declined&fail")
+        assert (self.ship(), Order.objects.get().status) == (1, "shipped")
+
+    async def test_the_async_client(self):
+        await self.async_client.get("/order?key=paid")
+        with worker_for(app) as worker:
+            await worker.arun_until_idle()
+        assert (await Order.objects.aget()).status == "shipped"
+
+    def test_advance_reaches_each_retry_exactly(self):
+        job = hopeless.delay()
+        with worker_for(app) as worker:
+            worker.advance(60 + 120)
+        assert job.state == "FAILED"
 
 
 class FirstUseIsInsideIsolated(TestCase):
