@@ -112,6 +112,12 @@ class Visit(pydantic.BaseModel, strict=True):
     note: str | None = None
 
 
+class Series(pydantic.BaseModel):
+    days: list[dt.datetime]
+    zone: ZoneInfo
+    note: str | None = None
+
+
 class Shift(msgspec.Struct):
     start: dt.datetime
     pay: Decimal
@@ -221,6 +227,7 @@ ZONED = {
     "dataclass": (Upload, Upload(Path("a"), REPEATED)),
     "struct": (Shift, Shift(REPEATED, Decimal("1.10"))),
     "AwareDatetime": (pydantic.AwareDatetime, REPEATED),
+    "model with a field without a tag": (Series, Series(days=[REPEATED], zone=REPEATED.tzinfo)),
     "strict model": (Visit, Visit(at=REPEATED, colour=Colour.RED, seats=(1, 2), url=URL)),
 }
 """Each arrives with its time zone, which ``==`` does not compare."""

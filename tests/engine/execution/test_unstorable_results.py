@@ -10,6 +10,7 @@ import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, Retry, batch, current_task
+from taskmq.cli.main import main
 from taskmq.errors import JobSkipped, RemoteError, UnstorableResult
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow, chain, chord, group
@@ -67,6 +68,38 @@ def test_the_job_succeeds_and_its_readers_get_the_error(app, caplog, value, reas
             read()
     assert isinstance(jobs[0].get(propagate=False), UnstorableResult)
     assert caplog.text.count("succeeded, but the result of give was not stored") == 1
+
+
+def test_the_reason_does_not_repeat_a_secret(app):
+    class Token:
+        pass
+
+    app.register_codec(Token, encode=lambda token: int(token.text), decode=str)
+
+    @app.task
+    def log_in(password):
+        token = Token()
+        token.text = password
+        return token
+
+    job = log_in.delay("plum-7731")
+    work(app)
+    with pytest.raises(UnstorableResult, match=r"invalid literal.*'\*\*\*'"):
+        job.get(0)
+
+
+@pytest.mark.parametrize("option", ["--local", "--wait"])
+def test_the_command_call_fails_with_the_reason(tmp_path, monkeypatch, capsys, option):
+    name = f"opaque_{option.strip('-')}"
+    (tmp_path / f"{name}.py").write_text(
+        "from taskmq import App, Config\n"
+        "app = App(Config(eager=True))\n"
+        "app.task(name='give')(lambda: object())\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    assert main(["call", "--app", f"{name}:app", "give", option]) == 1
+    printed = capsys.readouterr()
+    assert (printed.out, "the result of give was not stored" in printed.err) == ("", True)
 
 
 def test_a_batch_and_eager_mode_succeed_too():

@@ -12,7 +12,7 @@ from taskmq import App, Call, ConfigError, Result, Task
 from taskmq.admin.masking.redaction import PRINTED_ARGUMENTS, Redaction, load_hook
 from taskmq.base.text import printable
 from taskmq.client.encrypted_stores import refuse_plaintext
-from taskmq.codec import Payload
+from taskmq.codec import TAGGED, Payload
 from taskmq.errors import RemoteError, ResultTimeout, UnknownTask
 from taskmq.execution.executor import Executor
 from taskmq.jobs.envelope import Envelope
@@ -122,6 +122,8 @@ def _run_locally(app: App, redaction: Redaction, envelope: Envelope) -> int:
     settlement = Executor(app._runtime, worker="taskmq call --local").execute(delivery).settlement
     if isinstance(settlement, Ack):
         kept = settlement.result
+        if kept and kept.codec == TAGGED:
+            app.codecs.decode(kept)  # raises if the result could not be stored
         Printer().line(_result_text(app, redaction, kept) if kept else "null")
         return Exit.OK
     raise CommandFailed(_describe_settlement(settlement, redaction))

@@ -33,6 +33,7 @@ from .typed_values import (
     tag_of_dict,
     tag_of_scalar,
     tag_of_zoned,
+    zone_name,
 )
 
 __all__ = ["CeleryWriter", "Registered", "TaggingWriter", "Writer"]
@@ -166,7 +167,12 @@ class TaggingWriter(Writer):
         adapter = self._adapters.find(kind)
         if adapter is not None and adapter.dump is not None:
             self.records.append(value)
-            return self._write(self._noted(adapter, value, adapter.dump(value)))
+            try:
+                return self._write(self._noted(adapter, value, adapter.dump(value)))
+            except EncodeError:  # a field has a type that only the adapter knows
+                self.simplified.append(value)
+                plain = _with_zones(adapter.encode(value), adapter.dump(value))
+                return self._write(self._noted(adapter, value, plain))
         if (fields := record_fields(value)) is not None:
             self.records.append(value)
             return self._write(_as_json_record(value, fields))
@@ -245,6 +251,15 @@ def _simplified(value: Any) -> Any:
         return value.value
     plain = plain_scalar(value)
     return value.__json__() if plain is value and hasattr(value, "__json__") else plain
+
+
+def _with_zones(plain: Any, typed: Any) -> Any:
+    """A JSON value with the zoned datetimes of ``typed``, which has the same layout."""
+    if isinstance(plain, dict) and isinstance(typed, dict) and len(plain) == len(typed):
+        return dict(zip(plain, map(_with_zones, plain.values(), typed.values()), strict=True))
+    if isinstance(plain, list) and isinstance(typed, (list, tuple)) and len(plain) == len(typed):
+        return list(map(_with_zones, plain, typed))
+    return typed if zone_name(typed) else plain
 
 
 def _as_json_record(record: object, fields: dict[str, Any]) -> Any:

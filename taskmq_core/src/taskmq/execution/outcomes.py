@@ -362,10 +362,9 @@ class OutcomeResolver:
         reason = f"the result of {task.name} was not stored: {problem}"
         if type(result) is Payload:  # of a Celery task, whose result backend waits for an outcome
             raise EncodeError(reason)
+        reason = self._runtime.masked(reason, envelope, context.delivery, "error")
         level = self._warnings.level(task.name, "unstorable_result", self._clock.now())
-        if logger.isEnabledFor(level):
-            masked = self._runtime.masked(reason, envelope, context.delivery, "error")
-            logger.log(level, "job %s succeeded, but %s", envelope.id, masked)
+        logger.log(level, "job %s succeeded, but %s", envelope.id, reason)
         return unstorable(reason)
 
     def _encode(self, envelope: Envelope, task: Task[..., Any], result: Any) -> Payload:
