@@ -278,7 +278,7 @@ class Runtime(StoreAccess):
 
     def _open(self) -> Transport:
         self.front_end.before_opening_store()
-        store = self.host and self.host.test_store()
+        store = None if self.host is None else self.host.test_store()
         return super()._open() if store is None else store
 
     def _store_of_declarations(self) -> Transport | None:
