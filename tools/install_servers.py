@@ -30,6 +30,7 @@ PACKAGES = {
     "iproute2": "ip",
     "pgbouncer": "pgbouncer",
     "postgresql": "postgres",
+    "prometheus": "promtool",
     "rabbitmq-server": "rabbitmq-server",
     "redis-server": "redis-server",
 }

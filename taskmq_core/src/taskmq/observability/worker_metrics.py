@@ -16,6 +16,7 @@ from prometheus_client.core import (
     Metric,
 )
 
+from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.execution.executor import Outcome, never_ran
 from taskmq.execution.timings import Times, add_times, headers_of
 from taskmq.hooks import WorkerHook
@@ -95,6 +96,11 @@ class WorkerMetrics(WorkerHook):
 
     def on_start(self, worker: Worker) -> None:
         self._workers = [*self._workers, worker]
+        with self._lock:  # so that a task's first failure after a restart is an increase
+            for task in worker.app.tasks:
+                queue = task.policy.queue or worker.app.config.default_queue
+                if task.name not in BUILTIN_TASKS and queue in worker.queues:
+                    self._labels(worker, queue, task.name)
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         self._workers = [each for each in self._workers if each is not worker]
