@@ -66,6 +66,7 @@ nav:
       - howto/testing-your-tasks.md
   - Integrating:
       - howto/django.md
+      - howto/fastapi.md
       - howto/frameworks.md
       - howto/model-service.md
       - howto/transactions.md
@@ -76,6 +77,7 @@ nav:
   - Operating:
       - howto/fleet.md
       - howto/deploy.md
+      - howto/compose.md
       - howto/control.md
       - howto/dashboard.md
       - howto/monitoring.md

@@ -159,8 +159,7 @@ class Page:
             line, _, expected = part.partition("\n")
             command = line.partition("  #")[0].strip()
             if command.startswith("export "):
-                name, _, value = shlex.split(command)[1].partition("=")
-                self.environ[name] = value
+                self.environ.update(each.split("=", 1) for each in shlex.split(command)[1:])
             elif line.endswith(KEEPS_RUNNING):
                 self.start(command, expected)
             else:

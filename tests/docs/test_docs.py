@@ -18,6 +18,7 @@ WITH_BLOCKS = [
     page
     for page in [TOP / "README.md", *ALL_PAGES]
     if blocks(page.read_text()) and page.parent.name != "celery"  # tests/shim/app/test_docs.py
+    if page.name != "fastapi.md"  # test_service_guides.py
 ]
 SERVERS = {POSTGRES: "postgres_url", REDIS: "redis_url"}
 PORT = re.compile(r"\b(?:8000|8080|8555|9464)\b")
@@ -60,6 +61,7 @@ def test_the_fleet_guide_also_runs_on_redis(run_page):
 
 def test_no_code_block_has_a_language_that_nothing_checks():
     languages = {each.language for page in ALL_PAGES for each in blocks(page.read_text())}
+    languages -= {"dockerfile"}  # test_service_guides.py
     assert languages <= {"python", "pycon", "console", "sql", "sh", "text", *PARSERS}
 
 
