@@ -135,6 +135,7 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
         "taskmq.testing.pytest_plugin",
         "taskmq.transactions.django",
         "taskmq.transactions.django_connections",
+        "taskmq.transactions.django_tests",
         "taskmq.transactions.sqlalchemy",
         "taskmq.transport.documents.progress",
         "taskmq.transports.amqp",

@@ -43,6 +43,17 @@ for task in (erase, note):
     assert (jobs_in(project, "jobs.db"), jobs_in(project, "plain.db")) == (2, 2)
 
 
+def test_the_next_test_starts_empty_if_the_store_was_the_apps_first_use(project):
+    code = """
+import os
+setup_test_environment()
+app.transport, erase.delay(1)
+os.environ["PYTEST_CURRENT_TEST"] = "next (call)"
+print(len(list(app.jobs())))
+"""
+    assert run(project, code) == ["0"]
+
+
 def test_the_real_spool_outbox_and_payloads_are_not_used(project):
     stores = {"SPOOL": "spool.db", "OUTBOX": "sqlite:///shop.db", "OFFLOAD_ABOVE": 10}
     payloads = project.folder / "payloads"

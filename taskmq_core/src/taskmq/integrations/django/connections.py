@@ -103,7 +103,9 @@ def _close_pool(connection: Any) -> None:
 
 def _close_old() -> None:
     for connection in used_connections():
-        if not connection.in_atomic_block:
+        # A test database in memory is never closed, and the running test may forbid its use.
+        is_in_memory = connection.vendor == "sqlite" and connection.is_in_memory_db()
+        if not connection.in_atomic_block and not is_in_memory:
             connection.close_if_unusable_or_obsolete()
         connection.queries_log.clear()  # With DEBUG, it has the text of the last 9,000 queries.
 

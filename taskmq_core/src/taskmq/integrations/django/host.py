@@ -58,7 +58,8 @@ class DjangoHost(Host):
 
     @property
     def is_atomic(self) -> bool:
-        return True
+        """A plain app whose jobs never leave the process submits them at once."""
+        return not self._runtime.config.eager and self.isolation.has_real_store
 
     def transactions(self) -> list[Any]:
         return followed_transactions() if self.is_atomic else []

@@ -20,7 +20,6 @@ from taskmq.base.given_transport import GivenTransport
 from taskmq.client.runtime import Runtime
 from taskmq.integrations.app_settings import config_fields
 from taskmq.transport import Transport, known_capabilities
-from taskmq.transports.memory import MemoryTransport
 
 __all__ = ["Isolation", "config_for_tests", "test_settings", "tests_are_running"]
 
@@ -65,19 +64,24 @@ class Isolation:
         if self._is_under_test:
             self.follow_test()
 
+    @property
+    def has_real_store(self) -> bool:
+        """Whether other processes can reach the store that the app has outside of tests."""
+        runtime, url = self._runtime, self._runtime.config.transport
+        if self._real is not None:
+            return True
+        if runtime.is_store_given and runtime.opened_store is not None:
+            return known_capabilities(runtime.opened_store).shared
+        if isinstance(url, GivenTransport):
+            return known_capabilities(url.instance).shared
+        return url not in ("", MEMORY)
+
     def _isolate(self) -> None:
         runtime, config = self._runtime, self._runtime.config
-        given = runtime.opened_store if runtime.is_store_given else None
-        if given is not None:
-            is_real = known_capabilities(given).shared
-        elif isinstance(config.transport, GivenTransport):
-            is_real = known_capabilities(config.transport.instance).shared
-        else:
-            is_real = config.transport not in ("", MEMORY, test_settings().get("transport"))
-        if is_real:
-            self._real = (config, given)
-            if given is not None:
-                runtime.opened_store = None  # it could not be opened again
+        if self.has_real_store and config.transport != test_settings().get("transport"):
+            self._real = (config, runtime.opened_store if runtime.is_store_given else None)
+            if runtime.is_store_given:
+                runtime.opened_store = None  # It stays open, since the app could not reopen it.
             self._switch(config_for_tests(lambda: config, {}), config.transport)
 
     def _restore(self) -> None:
@@ -109,11 +113,12 @@ class Isolation:
 
     def open_store(self) -> Transport | None:
         """Apps that share a real store share the test's store too."""
-        self._opened_in = None
-        if self._replaced is None or self._runtime.is_eager:
+        runtime, self._opened_in = self._runtime, None
+        if runtime.is_eager or self._replaced is None:  # the first makes a lazy app call `prepare`
             return None
         self._opened_in = test = _tests().current()
-        return test.stores.setdefault(self._replaced, MemoryTransport(self._runtime.clock))
+        empty = runtime.plugins.open_transport(MEMORY, clock=runtime.clock)
+        return test.stores.setdefault(self._replaced, empty)
 
 
 def test_settings() -> dict[str, Any]:

@@ -75,8 +75,8 @@ def _postgres(connection: Any, cursor: Any) -> Access:
     if is_read_only or table is None:
         return Access(is_read_only)
     if len(rows) > 1 or not is_visible:  # tenants or other projects have tables too
-        table = default_table(connection)
-    found = (Access(False, *rights, name) for name, _, *rights, _ in rows if name == table)
+        table = default_table(connection) or visible_table(connection)
+    found = (Access(False, row[2], row[3], table) for row in rows if row[0] == table)
     return next(found, Access())
 
 

@@ -13,7 +13,7 @@ from django.test import Client, TestCase, override_settings
 from shop.models import Order
 from shop.tasks import echo, ship
 
-from taskmq import Config
+from taskmq import App, Config
 from taskmq.errors import EncodeError, TransportUnavailable, UnknownDependency
 from taskmq.integrations.django import DjangoApp, app, outside_transaction
 from taskmq.records import JobFilter
@@ -174,6 +174,11 @@ class InTestCase(TestCase):
         with transaction.atomic():
             job = echo.delay(1)
         assert job.get() == 1
+
+
+def test_a_plain_eager_app_runs_its_job_inside_the_block():
+    with App(Config(eager=True)) as plain, transaction.atomic():
+        assert plain.task(name="one")(lambda: 1).delay().get() == 1
 
 
 async def submit_in_each_way():

@@ -21,6 +21,7 @@ from taskmq.integrations.django.results.models import TaskResult
 from taskmq.integrations.django.results.recorder import ResultExpiry
 from taskmq.schedule import every
 from taskmq.scheduler import Scheduler, Schedules
+from taskmq.testing import worker_for
 from taskmq.web import create_app
 
 START = datetime(2090, 1, 1, tzinfo=timezone.utc)
@@ -219,6 +220,19 @@ def test_results_are_shown_in_the_admin_until_they_expire(client):
     assert list(TaskResult.objects.all()) == [new]
     for page in ("", f"{new.pk}/change/"):
         assert b"PENDING" in client.get(f"/admin/django_celery_results/taskresult/{page}").content
+
+
+@pytest.mark.parametrize("has_arguments", [False, True])
+def test_the_admin_masks_a_secret_in_a_result(client, has_arguments):
+    link = app.task(name=f"link{has_arguments}")(lambda user, token: f"/reset/{token} for {user}")
+    with override_settings(CELERY_RESULT_EXTENDED=has_arguments), worker_for(app) as worker:
+        job = link.delay("ann", "plum-7731")
+        worker.run_until_idle()
+    row = TaskResult.objects.get(task_id=job.id)
+    page = client.get(f"/admin/django_celery_results/taskresult/{row.pk}/change/").content
+    assert "plum-7731" in row.result
+    assert b"plum-7731" not in page
+    assert b"/reset/*** for ann" in page
 
 
 def test_a_schedule_in_code_continues_from_its_row(poll):

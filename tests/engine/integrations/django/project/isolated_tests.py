@@ -10,6 +10,7 @@ from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_
 from shop.models import Order
 
 import taskmq
+from taskmq.base.clock import SystemClock
 from taskmq.integrations.django import app
 from taskmq.testing import isolated, worker_for
 
@@ -116,6 +117,11 @@ class BlocksOfAPlainApp(Blocks):
             config = taskmq.Config(transport=f"sqlite:///{folder}/jobs.db")
             with taskmq.App(config) as producer, taskmq.App(config) as reader:
                 assert reader.result(producer.call("any").submit().id).state == "QUEUED"
+
+    def test_an_open_store_is_replaced_too(self):
+        store = self.app.plugins.open_transport("sqlite:///plain.db", clock=SystemClock())
+        self.addCleanup(store.close)
+        assert taskmq.App(transport=store).call("any").submit().state == "QUEUED"
 
     def test_a_store_that_the_settings_name_for_tests_is_used(self):
         url = "sqlite:///named.db"
