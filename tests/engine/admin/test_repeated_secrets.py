@@ -7,7 +7,7 @@ import pytest
 from tests.engine.admin.crawl import dashboard
 from tests.waiting import PATIENCE
 
-from taskmq import App, Config, Retry, current_task
+from taskmq import App, Config, Retry, batch, current_task
 from taskmq.cli.main import main
 from taskmq.errors import TransportUnavailable
 from taskmq.execution import run_secrets
@@ -134,6 +134,17 @@ def test_a_result_that_comes_from_another_job_is_masked(task, make_app, shown):
     app = make_app()
     assert "/reset/*** for ann" in shown(app, app.tasks[task].delay().id)
     assert SECRET not in "".join(shown(app, job.id) for job in app.jobs())
+
+
+def test_the_result_of_a_batch_is_masked(make_app, shown):
+    app = make_app()
+
+    @app.task
+    @batch(10, wait=0)
+    def log_in(logins: list[dict]) -> list[str]:
+        return [f"used {each['password']}." for each in logins]
+
+    assert "used ***." in shown(app, log_in.delay({"password": SECRET}).id)
 
 
 @pytest.mark.parametrize("given", [(), ("",), (None,)])

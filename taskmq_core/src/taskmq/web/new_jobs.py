@@ -18,6 +18,7 @@ from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq.tasks.adoption import check_arguments
 from taskmq.transport import keeps_jobs
+from taskmq.transport.documents.repeated_secrets import REPEATED
 from taskmq.transport.event_source import OBSERVED, event_source_of
 from taskmq.transport.remote_control import NewJob
 
@@ -58,7 +59,7 @@ def _submit_native(app: App, job: NewJob) -> Submitted:
             priority=original.priority,
             timeout=original.timeout,
             hard_timeout=original.hard_timeout,
-            headers=original.headers,
+            headers={name: each for name, each in original.headers.items() if name != REPEATED},
         )
     refuse_plaintext(app._runtime)
     result = call.submit()

@@ -26,7 +26,7 @@ from taskmq.jobs.limits import Limit
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.transport import keeps_jobs
-from taskmq.transport.documents.added_jobs import is_stand_in
+from taskmq.transport.documents.added_jobs import added_ids, is_stand_in
 from taskmq.transport.documents.progress import Report
 from taskmq.transport.documents.repeated_secrets import REPEATED
 from taskmq.transport.event_source import TEXT
@@ -319,7 +319,7 @@ class Redaction:
     def _unreadable_envelope(self) -> bytes:
         with suppress(MessageError):  # its arguments are offloaded, and out of reach
             envelope = self._with_keys(load(self._job.envelope))
-            if is_stand_in(envelope) and envelope.headers.keys() == {REPEATED}:
+            if is_stand_in(envelope) and not added_ids(envelope):
                 return b""
             return msgspec.json.encode(replace(envelope, headers=self._headers(envelope.headers)))
         if self._secrets.are_expected:

@@ -17,8 +17,6 @@ from taskmq.records import JobRecord
 from taskmq.transport import Ack, Transport
 from taskmq.transport.job_states import states_of
 
-from .repeated_secrets import REPEATED
-
 __all__ = [
     "ADDED",
     "added_ids",
@@ -43,7 +41,7 @@ def added_ids(envelope: Envelope) -> list[str]:
 
 def is_stand_in(envelope: Envelope) -> bool:
     """Whether the envelope stands in for one that was deleted with its job's success."""
-    return envelope.args == NOT_KEPT and (ADDED in envelope.headers or REPEATED in envelope.headers)
+    return ADDED in envelope.headers and envelope.args == NOT_KEPT
 
 
 def lost_envelope(job: JobRecord) -> bool:
@@ -70,7 +68,7 @@ def with_kept_headers(
         base = load(kept.envelope)
     else:
         base = Envelope(v=envelope.v, id=envelope.id, task=envelope.task, queue=envelope.queue)
-        base = without_arguments(replace(base, workflow=envelope.workflow))
+        base = without_arguments(replace(base, workflow=envelope.workflow, headers={ADDED: []}))
     return replace(ack, envelope=msgspec.json.encode(replace(base, headers=base.headers | headers)))
 
 
