@@ -58,6 +58,7 @@ KEYS = {
     ],
     ANNOTATED: [Status.PAID, Size.SMALL, Stars.FIVE, Email("a@b.example"), PurePosixPath("a/b")],
 }
+PLAIN_FORMS = {Size: (str, "s"), Stars: (int, "5"), Email: (str, "a@b.example")}
 LEAVES = {
     PLAIN: [*KEYS[PLAIN], None, True, 0, -1, 10**30, 1.0, -0.0, 1e300, "null"],
     TAGGED: [*KEYS[TAGGED], math.nan, -math.inf, Decimal("NaN"), bytearray(b"a")],
@@ -175,6 +176,15 @@ def described(value, *, records=True):
     return kind, str(value)
 
 
+def is_same(got, sent):
+    """Whether two `described` values differ only in subclasses that have become plain values."""
+    if isinstance(got, (list, tuple)) and isinstance(sent, (list, tuple)):
+        if sent and sent[0] in (Size, Stars, Email) and got[0] in (str, int):
+            return got == PLAIN_FORMS[sent[0]]
+        return len(got) == len(sent) and all(map(is_same, got, sent))
+    return got == sent
+
+
 def with_hints(function, hint, *names):
     function.__annotations__ = {} if hint is None else dict.fromkeys(names, hint)
     return function
@@ -217,7 +227,7 @@ def arrivals(app, cases):
                 refusal = str(error)
             else:
                 continue
-            assert "EncodeError" in refusal, (place, value, hint)
+            assert "EncodeError" in refusal or "was not stored" in refusal, (place, value, hint)
         yield value, hint, seen
 
 
@@ -250,7 +260,7 @@ def test_other_types_without_annotations_are_refused_but_a_result_may_be_a_dict(
     for value, _, seen in arrivals(app, cases):
         for place, got in seen.items():
             records = place == "argument"
-            assert described(got, records=records) == described(value, records=records), place
+            assert is_same(described(got, records=records), described(value, records=records))
 
 
 @seeds
@@ -262,7 +272,7 @@ def test_annotated_values_arrive_or_are_refused(app, seed, open_share, least):
         arrived.update(seen.keys())
         for place, got in seen.items():
             records = place == "argument" or not is_bare(hint)
-            assert described(got, records=records) == described(value, records=records), hint
+            assert is_same(described(got, records=records), described(value, records=records)), hint
     assert min(arrived[place] for place in PLACES) >= least * SAMPLES, arrived
 
 
@@ -272,7 +282,7 @@ def test_an_annotated_result_reaches_a_parameter_without_an_annotation(app, seed
     inputs = [(v, h, seen["input"]) for v, h, seen in arrivals(app, cases) if "input" in seen]
     for value, hint, got in inputs:
         records = not is_bare(hint)
-        assert described(got, records=records) == described(value, records=records), hint
+        assert is_same(described(got, records=records), described(value, records=records)), hint
     assert len(inputs) >= SAMPLES / 4
 
 

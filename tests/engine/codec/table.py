@@ -201,6 +201,7 @@ RESTORED = {
     "ordered dict": (OrderedDict[str, int], OrderedDict(b=1, a=2)),
     "counter": (Counter[str], Counter("aab")),
     "ordered dict of dates": (OrderedDict[str, dt.date], OrderedDict(a=NOON.date())),
+    "ordered dict of choices": (OrderedDict[str, Size], OrderedDict(a=Size.SMALL)),
     "counter of numbers": (Counter[int], Counter([1, 1])),
     "union": (Decimal | int, Decimal(5)),
     "union of models": (Cat | Hook, Hook(url=URL, wait=dt.timedelta(0))),

@@ -126,14 +126,15 @@ class TypeAdapters:
     def decode(self, hint: Any, value: Any) -> Any:
         """The ``dec_hook`` for msgspec."""
         kind = typing.get_origin(hint) or hint
-        if isinstance(value, kind):
+        if kind in DICT_TYPES and (inner := typing.get_args(hint)):
+            items = GenericAlias(dict, (*inner, int)[:2])  # a Counter names only its keys
+            value = dict(value) if isinstance(value, kind) else value  # in an OrderedDict's order
+            value = msgspec.convert(value, items, str_keys=True, dec_hook=self.decode)
+        elif isinstance(value, kind):
             return value
         adapter = self.find(kind)
         if adapter is None:
             raise NotImplementedError(hint)
-        if kind in DICT_TYPES and (inner := typing.get_args(hint)):
-            items = GenericAlias(dict, (*inner, int)[:2])  # a Counter names only its keys
-            value = msgspec.convert(value, items, str_keys=True, dec_hook=self.decode)
         return adapter.decode(hint, value)
 
 
