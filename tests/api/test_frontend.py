@@ -24,7 +24,7 @@ NAMES = {
     "django_beat": "IN_ADMIN installed_rows",
     "django_results": "ChordCounter GroupResult TaskResult",
     "eager": "LEASE OutcomePublisher SkippingClock WORKER",
-    "lazy_app": "LazyApp LazyRuntime",
+    "lazy_app": "LazyApp",
     "logs": "LogFile",
     "output": "Location OutputReader RunOutput",
     "processes": "spec_of",

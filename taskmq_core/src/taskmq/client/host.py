@@ -2,22 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from taskmq.transport import Transport
-from taskmq.transport.to_thread import transaction_thread_finders
-
-from .extension_points import HOST
 
 if TYPE_CHECKING:
-    from taskmq.call import Call
-
-    from .front_end import AfterCommit
     from .outbox import Outbox
-    from .results.result import Result
 
 __all__ = ["Host"]
 
@@ -46,23 +38,14 @@ class Host(ABC):
         """See `FrontEnd.implicit_connection`."""
 
     @abstractmethod
-    def signal_transaction(self) -> AfterCommit | None:
+    def signal_transaction(self) -> Callable[[Callable[[], object]], None] | None:
         """See `FrontEnd.signal_transaction`."""
 
     @abstractmethod
     def submit_many(
         self,
-        calls: Sequence[Call[Any]],
+        calls: Sequence[Any],
         connection: object | None,
-        store: Callable[[object | None], list[Result[Any]]],
-    ) -> list[Result[Any]]:
+        store: Callable[[object | None], list[Any]],
+    ) -> list[Any]:
         """`App.submit_many`. ``store`` submits the calls now, with the connection that it gets."""
-
-
-def _import_host() -> None:
-    """A process's first submit may be async. The host's import adds the finder that it needs."""
-    if "django.db" in sys.modules:
-        HOST[0]()
-
-
-transaction_thread_finders.append(_import_host)

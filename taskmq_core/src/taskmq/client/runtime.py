@@ -21,6 +21,7 @@ from taskmq.tasks.middleware import Middleware, MiddlewareChain
 from taskmq.tasks.retry_policies import resolve_retry
 from taskmq.tasks.routing import Router, Routing
 from taskmq.transport import Delivery, Transport
+from taskmq.transport.to_thread import transaction_thread_finders
 
 from .capability_checks import check_tasks_and_queues
 from .envelope_builder import EnvelopeBuilder
@@ -54,6 +55,15 @@ if TYPE_CHECKING:
 __all__ = ["Runtime"]
 
 R = TypeVar("R")
+
+
+def _import_host() -> None:
+    """A process's first submit may be async. The host's import adds the finder that it needs."""
+    if "django.db" in sys.modules:
+        HOST[0]()
+
+
+transaction_thread_finders.append(_import_host)
 
 
 class Runtime(StoreAccess):

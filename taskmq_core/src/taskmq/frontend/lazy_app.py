@@ -16,7 +16,7 @@ from taskmq.tasks.routing import Router, Routing
 if TYPE_CHECKING:
     from taskmq.schedule import Schedule
 
-__all__ = ["LazyApp", "LazyRuntime"]
+__all__ = ["LazyApp"]
 
 CONFIGURED = (
     "config",
