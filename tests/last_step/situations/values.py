@@ -67,8 +67,8 @@ VALUES = """
             return "refused"
 
     def as_result(key):
-        found = outcome(look_up.delay(key).id)  # where Celery's job fails, a native one succeeds
-        return "no value" if found.startswith("FAILURE") or "UnstorableResult" in found else found
+        found = outcome(look_up.delay(key).id)  # a native job fails only for its reader
+        return "FAILURE" if found.startswith("FAILURE") or "UnstorableResult" in found else found
 """
 
 ACCEPTED = {

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from taskmq.base.slices import pages_of
+from taskmq.codec import CodecRegistry
 from taskmq.codec.argument_conversion import convert
 from taskmq.errors import DecodeError, ResultError
 from taskmq.records import JobRecord
@@ -16,10 +17,24 @@ from taskmq.transport.documents.added_jobs import extension_of
 from taskmq.transport.documents.workflow_plans import COLLECT, Plan, PlannedNode
 from taskmq.transport.job_states import PAGE, states_of
 
-if TYPE_CHECKING:
-    from taskmq.client.runtime import Runtime
-
 __all__ = ["result_list"]
+
+
+class ResultTypes(Protocol):
+    """See `taskmq.client.front_end.FrontEnd`."""
+
+    def child_result_type(self, task: str) -> object: ...
+
+
+class Runtime(Protocol):
+    """See `taskmq.client.runtime.Runtime`."""
+
+    codecs: CodecRegistry
+
+    @property
+    def job_store(self) -> Transport: ...
+    @property
+    def front_end(self) -> ResultTypes: ...
 
 
 def result_list(runtime: Runtime, job: JobRecord) -> Any:
@@ -51,8 +66,7 @@ def _restored(runtime: Runtime, plan: Plan, node: PlannedNode, value: Any) -> An
 
 def _as_result_of(runtime: Runtime, name: str, value: Any) -> Any:
     """A value that does not fit the annotation stays as it is, such as that of an added job."""
-    task = runtime.tasks.find(name)
-    if task is not None and (hint := task._taskmq_spec.result_type) is not None:
+    if (hint := runtime.front_end.child_result_type(name)) is not None:
         with suppress(DecodeError):
             return convert(value, hint, runtime.codecs.adapters)
     return value
