@@ -3,6 +3,7 @@
 import asyncio
 import tempfile
 from contextlib import suppress
+from unittest import mock
 
 from django.conf import settings
 from django.db import connection, transaction
@@ -179,6 +180,13 @@ class Commits(TransactionTestCase):
         with transaction.atomic():
             erase.delay(3)
         assert stored() == 1
+
+    def test_a_job_runs_while_the_database_is_blocked_as_by_pytest_django(self):
+        job = erase.delay(3)
+        blocked = mock.patch.object(connection, "ensure_connection", side_effect=RuntimeError)
+        with blocked, worker_for(app, pool="solo") as worker:
+            worker.run_until_idle()
+        assert job.get() == 3
 
 
 @override_settings(TASKMQ={**settings.TASKMQ, "CONCURRENCY": 1})
