@@ -3,6 +3,7 @@
 import dataclasses
 import datetime
 from decimal import Decimal
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -36,6 +37,21 @@ def test_an_unannotated_argument_keeps_its_type_beside_an_annotated_one(app):
         assert job.get(0.1) == repr([DAY, other])
     with pytest.raises(EncodeError, match="argument 'other': a Point would arrive as a dict"):
         show.delay(DAY, Point(1))
+
+
+def test_a_zoned_datetime_keeps_its_zone_as_an_argument_and_its_offset_as_a_result(app):
+    morning = datetime.datetime(2031, 3, 26, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+
+    @app.engine.task
+    def same(moment: datetime.datetime) -> datetime.datetime:
+        assert repr(moment) == repr(morning)
+        return moment
+
+    text = app.task(name="text")(lambda moment: moment.isoformat())
+    with worker_for(app) as worker:
+        alone, chained = same.delay(morning), (same.s(morning) | text.s()).delay()
+        worker.run_until_idle()
+        assert alone.get(0.1) == chained.get(0.1) == morning.isoformat()
 
 
 def test_an_annotated_result_reaches_an_unannotated_task_with_its_type(app):

@@ -98,9 +98,12 @@ class ValueCheck:
         name, (data,) = codecs.dump([self.write(value, codecs, is_input=is_input)])
         return Payload(name, data)
 
-    def write(self, value: Any, codecs: CodecRegistry, *, is_input: bool = False) -> Any:
+    def write(
+        self, value: Any, codecs: CodecRegistry, *, is_input: bool = False, keeps_zones: bool = True
+    ) -> Any:
         """The value for `CodecRegistry.dump`. Tags are preferred if it ``is_input`` of another
-        task, whose parameter may have no annotation."""
+        task, whose parameter may have no annotation. Without ``keeps_zones``, a time zone is no
+        reason for tags."""
         if value is None or type(value) is Raw:
             return value
         if type(value) is self._written and not is_input and _is_always_restored(value):
@@ -115,7 +118,7 @@ class ValueCheck:
         problems: list[EncodeError] = []
         for writer in reversed(writers) if is_input else writers:
             try:
-                return self._verified(value, writer, codecs)
+                return self._verified(value, writer, codecs, keeps_zones=keeps_zones)
             except EncodeError as problem:
                 problems.append(problem)
         changes = [each for each in problems if isinstance(each, _Changed)]
@@ -140,7 +143,9 @@ class ValueCheck:
         hint = _annotation_for(value, named)
         raise EncodeError(f"{text}. Annotate {place} as {hint}, or use a plain JSON value")
 
-    def _verified(self, value: Any, writer: Writer, codecs: CodecRegistry) -> Any:
+    def _verified(
+        self, value: Any, writer: Writer, codecs: CodecRegistry, *, keeps_zones: bool
+    ) -> Any:
         tree = writer.tree_of(value)
         name, (data,) = codecs.dump([tree])
         try:
@@ -156,8 +161,8 @@ class ValueCheck:
                 f"a worker could not convert it to its annotation ({error})"
             ) from None
         written = Any if isinstance(self._conversion, Unresolved) else self._written
-        is_tagged = isinstance(writer, TaggingWriter)
-        change = first_change(value, received, written, loses_zones=not is_tagged)
+        loses_zones = keeps_zones and not isinstance(writer, TaggingWriter)
+        change = first_change(value, received, written, loses_zones=loses_zones)
         if change is None:
             return tree
         if change.is_open and self._role == "result" and self._is_plain:

@@ -16,9 +16,10 @@ from taskmq.jobs.envelope import Dependency
 __all__ = ["decode_arguments", "decode_result", "encode_arguments", "encode_result"]
 
 KOMBU_TYPES = {
-    name: DECODERS[name] for name in ("$bytes", "$date", "$datetime", "$decimal", "$time", "$uuid")
+    name: DECODERS[name]
+    for name in ("$bytes", "$date", "$datetime", "$decimal", "$time", "$uuid", "$zoned")
 }
-"""The decoders of the tags whose types Celery's JSON keeps."""
+"""The decoders of the tags whose types Celery's JSON keeps. Of a zone, it keeps the offset."""
 
 
 def encode_arguments(
@@ -56,7 +57,8 @@ def encode_result(task: Task[..., Any], value: Any, *, is_json_input: bool = Fal
     if is_json_input:
         with suppress(KeyError):
             return _plain(check.write(value, task._taskmq_app().codecs, is_input=True), _for_kombu)
-    return _plain(check.write(value, task._taskmq_app().codecs))
+    # Celery's AsyncResult would show a tag as a dict.
+    return _plain(check.write(value, task._taskmq_app().codecs, keeps_zones=False))
 
 
 def decode_result(task: Task[..., Any] | None, value: Any) -> Any:
