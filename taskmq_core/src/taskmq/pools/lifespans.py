@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from taskmq.base.threads.bounded_waits import capped
 from taskmq.errors import ConfigError
 from taskmq.execution.frameworks import worker_loops
 
@@ -85,7 +86,7 @@ class Lifespans:
 def _finishes(future: Future[Any], timeout: float) -> bool:
     from concurrent.futures import wait  # imported lazily: most workers have no lifespan
 
-    return not wait([future], timeout).not_done
+    return not wait([future], capped(timeout)).not_done
 
 
 def _text(error: BaseException) -> str:

@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 __all__ = [
     "Wakeup",
     "call_or_abandon",
+    "capped",
     "has_exited",
     "long_wait",
     "reap",
@@ -25,6 +26,13 @@ logger = logging.getLogger("taskmq.worker")
 
 FIRST_POLL, MAX_POLL = 0.001, 0.02
 CTRL_C_INTERVAL = 0.25
+MAX_SYSTEM_WAIT = 20 * 86_400.0
+"""Seconds. ``poll`` and ``epoll`` raise an error for more than 24.8 days."""
+
+
+def capped(seconds: float) -> float:
+    """A timeout that every system call accepts. The caller waits again if its time is not over."""
+    return min(max(0.0, seconds), MAX_SYSTEM_WAIT)
 
 
 class Wakeup:
@@ -92,13 +100,16 @@ def call_or_abandon(call: Callable[[], object], timeout: float, what: str) -> bo
 def wait_interruptibly(wait: Callable[[float | None], bool], timeout: float | None) -> bool:
     """Return ``wait(timeout)``, which is false on a timeout, and let Ctrl-C interrupt it.
 
-    On Windows a signal does not end a wait for a lock or a socket, so there it waits in slices.
+    A long wait is made in slices. On Windows they are short, because a signal does not end a wait
+    for a lock or a socket there.
     """
-    if sys.platform != "win32" or threading.current_thread() is not threading.main_thread():
+    if sys.platform == "win32" and threading.current_thread() is threading.main_thread():
+        longest = CTRL_C_INTERVAL
+    elif timeout is None or timeout <= (longest := MAX_SYSTEM_WAIT):
         return wait(timeout)
     until = time.monotonic() + (math.inf if timeout is None else timeout)
-    while (left := until - time.monotonic()) > CTRL_C_INTERVAL:
-        if wait(CTRL_C_INTERVAL):
+    while (left := until - time.monotonic()) > longest:
+        if wait(longest):
             return True
     return wait(max(0.0, left))
 

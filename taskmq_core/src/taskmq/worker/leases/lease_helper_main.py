@@ -94,7 +94,8 @@ def main(worker: int, lease: float) -> None:
     renewer, has_failed = None, False
     beat, beat_at = memory[BEAT], time.monotonic()
     # A process that a task has forked keeps the pipe open, so the parent's id is checked too.
-    while not select.select([0], [], [], lease * POLL_EVERY)[0] and posix.getppid() == worker:
+    pause = min(lease * POLL_EVERY, 3600.0)  # the system call refuses very long timeouts
+    while not select.select([0], [], [], pause)[0] and posix.getppid() == worker:
         if memory[BEAT] != beat:
             beat, beat_at, has_failed = memory[BEAT], time.monotonic(), False
         if time.monotonic() - beat_at < lease * STALLED_AFTER or not memory[HEADER]:
