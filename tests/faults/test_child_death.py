@@ -170,4 +170,4 @@ def test_children_that_cannot_start_end_the_worker_with_a_reason(
         [sys.executable, "-c", code], capture_output=True, text=True, check=False
     )
     assert ended.returncode == 1
-    assert "cannot find the app again in a new process" in ended.stderr
+    assert "a child process cannot import the app" in ended.stderr

@@ -222,20 +222,19 @@ class Config:
     concurrency: int = 4
     """Slots of a worker: how many jobs it runs at once."""
     pool: PoolName | str = DEFAULT_POOL
-    """``solo``, ``threads``, ``processes``, ``asyncio``, or ``plugin:NAME``. If none is named, a
-    worker uses ``processes`` if it serves a plain task with a time limit, ``asyncio`` if the app
-    has ``async def`` tasks, and otherwise ``threads``."""
+    """``solo``, ``threads``, ``processes``, ``asyncio``, or ``plugin:NAME``. If none is named,
+    async tasks run on an event loop, plain jobs with a time limit in child processes, and other
+    jobs in threads."""
     event_loop: Literal["asyncio", "uvloop"] = "asyncio"
     """The event loop of the asyncio pool. ``uvloop`` must be installed separately."""
     thread_limit: int | None = None
     """The most plain tasks that the asyncio pool runs at once, each in a thread. ``None``: up to
     ``concurrency``. It also bounds the threads pool."""
     unsupported_limits: Literal["refuse", "warn"] = "refuse"
-    """Whether a worker refuses to start, or only warns, if its pool cannot enforce a task's
-    ``hard_timeout``."""
+    """With ``warn``, a job runs in a thread without its time limit if no child can enforce it."""
     start_method: Literal["fork", "forkserver", "spawn"] | None = None
-    """How the processes pool starts children. ``None``: ``fork`` if only the main thread is running
-    when the worker starts, otherwise ``forkserver``."""
+    """How child processes start. ``None``: ``spawn``, with which each imports the app itself. With
+    the other two, children share the connections that the import has opened."""
     max_jobs_per_child: int | None = None
     """Replace a child of the processes pool after this many jobs."""
     max_memory_per_child: OptionalBytes = initially(None)
@@ -258,7 +257,7 @@ class Config:
     task_timeout: OptionalSeconds = initially(None)
     """The ``timeout`` of tasks that set none."""
     task_hard_timeout: OptionalSeconds = initially(None)
-    """The ``hard_timeout`` of tasks that set none. Only the processes pool enforces it."""
+    """The ``hard_timeout`` of tasks that set none."""
     retry_hard_timeouts: bool = True
     """Whether a task's retry policy applies to a job that was killed at its ``hard_timeout``."""
     redeliver_on_crash: bool = True
@@ -452,7 +451,7 @@ class Config:
 
     @property
     def names_pool(self) -> bool:
-        """Whether ``pool`` was set. If not, each worker chooses one for its tasks."""
+        """Whether ``pool`` was set. If not, a worker runs each job where it has to."""
         return self.pool is not DEFAULT_POOL
 
     def with_default_timezone(self, zone: str) -> Config:

@@ -221,7 +221,7 @@ class Interrupted(TaskmqError):
 
 
 class SoftTimeLimit(Interrupted):
-    """Raised inside a task of the processes pool when it exceeds its ``timeout``.
+    """Raised inside a task in a child process when it exceeds its ``timeout``.
 
     The task can catch it to clean up before ``hard_timeout``. If it is not caught, it fails the
     attempt like any other exception. If the worker names no pool, it does so even if it is caught.
@@ -229,7 +229,7 @@ class SoftTimeLimit(Interrupted):
 
 
 class HardTimeLimit(Interrupted):
-    """The task exceeded ``hard_timeout`` and its process was killed. ``seconds`` is the limit.
+    """The task exceeded ``hard_timeout`` and was killed or cancelled. ``seconds`` is the limit.
 
     The attempt fails, and the retry policy applies unless ``Config.retry_hard_timeouts`` is off.
     The error is never raised inside the task; its hooks receive it in the worker process.

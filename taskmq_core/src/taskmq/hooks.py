@@ -126,8 +126,8 @@ class WorkerHook:
         return None
 
     def child_objects(self) -> Sequence[object]:
-        """Module-level objects whose modules add this hook to the app. A child that is started by
-        ``forkserver`` or ``spawn`` imports these modules as well as the app's."""
+        """Module-level objects whose modules add this hook to the app. The children of a `Worker`
+        that a program starts import these modules as well as the app's."""
         return ()
 
     def on_start(self, worker: Worker) -> None:
@@ -186,7 +186,8 @@ class WorkerHook:
 
     def before_fork(self, app: App) -> None:
         """Called once before each child of the processes pool is created, in the process that the
-        child is copied from. With ``spawn``, which copies nothing, it is called in the worker.
+        child is copied from. With ``spawn``, which copies nothing, a named pool calls it in the
+        worker.
 
         Close connections that must not be shared.
         """
@@ -200,8 +201,8 @@ class WorkerHook:
         `on_child_message`."""
 
     def on_child_start(self, app: App) -> None:
-        """Called before the first job in each process that runs jobs: in every child of the
-        processes pool, or once with other pools. It runs in the job thread if there is only one.
+        """Called before the first job in each process that runs jobs: in every child, and in the
+        worker unless its pool is ``processes``. It runs in the job thread if there is only one.
 
         Open per-process resources here. Children started by ``forkserver`` or ``spawn`` call only
         the app's hooks (`App.add_hook`), not the worker's own hook.

@@ -31,6 +31,9 @@ WORKER = HERE / "pool_matrix_worker.py"
 SLOTS = 4
 UNFINISHED = JobFilter(states=(JobState.QUEUED, JobState.RUNNING))
 COLUMNS = {
+    "default (plain)": ("default", "def"),
+    "default (async)": ("default", "async def"),
+    "default (timed)": ("default", "timed"),
     "`solo`": ("solo", "def"),
     "`threads`": ("threads", "def"),
     "`processes`": ("processes", "def"),
@@ -122,7 +125,10 @@ class Ground:
             "hard_timeout, with retry": {"hard_timeout": 0.1},
             "killed too often": {"max_deliveries": 1},
         }
-        job: Result[Any] = self.task(name, **limits.get(name, {})).submit(**options)
+        policy = limits.get(name, {})
+        if self.flavour == "timed" and "hard_timeout" not in policy:
+            policy = {"timeout": 3600, **policy}
+        job: Result[Any] = self.task(name, **policy).submit(**options)
         self.jobs[name] = job
         return job
 
@@ -160,13 +166,13 @@ class Ground:
             Seen([], [], [], REFUSED) if hard else found["hard_timeout"]
         )
         found["async def"] = Seen([], [], [], REFUSED) if coroutine else found["returns"]
-        if self.flavour == "def" and not coroutine:
+        if self.flavour != "async def" and not coroutine:
             found["async def"] = Seen([], [], [], NONE)
         return found
 
     def _seen(self, job: Result[Any]) -> Seen:
         hooks = self.hooks_of(job)
-        elsewhere = self.pool == "processes"
+        elsewhere = any(pid not in self.pids for _, _, pid in hooks)
         names = [event["event"] for event in self.lines("events") if event.get("job_id") == job.id]
         # Whether one was given back before it started is a matter of load.
         events = [name.removeprefix("task.") for name in names if name != "task.released"]
@@ -188,6 +194,10 @@ def observe(pool: str, flavour: str, folder: Path) -> dict[str, Seen]:
     ground.submit("expired before", expires=0.001)
     ground.submit("revoked before").revoke()
     ground.submit("unknown")
+    if pool == "default":  # so that each of these workers has all three kinds of job
+        ground.submit("quick")
+        ground.submit("async")
+        ground.submit("timed", timeout=3600)
     for name in (each for topic in TOPICS.values() for each in topic):
         if name not in APART:
             ground.submit(name)
@@ -201,7 +211,7 @@ def observe(pool: str, flavour: str, folder: Path) -> dict[str, Seen]:
     worker = revoke_unstarted(ground)
     for name in KILLS:
         job = ground.submit(name)
-        if pool != "processes":
+        if pool != "processes" and flavour != "timed":
             worker.wait(PATIENCE)
             worker = ground.start()
         job.wait(PATIENCE)

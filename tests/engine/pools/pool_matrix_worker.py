@@ -1,7 +1,7 @@
 """The worker of pool_matrix.py: ``python pool_matrix_worker.py POOL FLAVOUR FOLDER``.
 
 Every hook, in whatever process it runs, adds a line to the file ``hooks``; events go to the file
-``events``. ``FLAVOUR`` is ``def`` or ``async def``: what the bodies of the tasks are.
+``events``. ``FLAVOUR`` is ``async def``, ``def``, or ``timed`` for plain jobs with a time limit.
 """
 
 import asyncio
@@ -144,9 +144,9 @@ def as_coroutine(body: Callable[[], object]) -> Callable[[], object]:
 
 
 def tasks(pool: str, flavour: str) -> list[tuple[str, Callable[[], object], dict[str, Any]]]:
-    kills = pool == "processes"
+    kills = pool in ("processes", "default")
     interrupts = kills or flavour == "async def"
-    killable = work_for_ever if kills else obey
+    killable = work_for_ever if pool == "processes" or flavour == "timed" else obey
     # It ends by itself only where nothing else ends it: no race, however busy the machine.
     soft = work_for_ever if interrupts else work_too_long
     hard = work_for_ever if kills else work_too_long
@@ -175,14 +175,22 @@ def tasks(pool: str, flavour: str) -> list[tuple[str, Callable[[], object], dict
 
 def define(app: App, pool: str, flavour: str) -> None:
     for name, body, policy in tasks(pool, flavour):
-        made = body if flavour == "def" else as_coroutine(body)
+        made = as_coroutine(body) if flavour == "async def" else body
         app.register(Watched(name, made, **policy))
     app.task(name="quick")(lambda: None)
+    if pool == "default":
+        app.task(name="async")(as_coroutine(lambda: None))
+        app.task(name="timed")(lambda: None)
+
+
+def config_for(pool: str, **settings: Any) -> Config:
+    named: dict[str, Any] = {} if pool == "default" else {"pool": pool}
+    return Config(start_method="fork", **named, **settings)
 
 
 def refusal(pool: Any, task: Callable[[], Any], **policy: Any) -> str:
     """Why a worker with this task does not start; nothing if it does."""
-    app = App(Config(pool=pool, start_method="fork", transport="memory://", concurrency=1))
+    app = App(config_for(pool, transport="memory://", concurrency=1))
     decorator: Any = app.task  # whose overloads want options one by one
     decorator(name="task", **policy)(task)
     worker = Worker(app)
@@ -198,14 +206,14 @@ def main(pool: Any, flavour: str, folder: Path) -> None:
     notes = Watched.notes = Notes(folder)
     if not (folder / "refusals").exists():
         notes("refusals", refusal(pool, fail, hard_timeout=1), refusal(pool, wait_for_ever))
-    settings: dict[str, Any] = {"pool": pool, "start_method": "fork", "concurrency": 4}
     app = App(
-        Config(
+        config_for(
+            pool,
             transport=f"sqlite:///{folder}/jobs.db",
             unsupported_limits="warn",
             park_ttl=0.2,
             prefetch=256,  # a task with max_deliveries=1 turns the default off
-            **settings,
+            concurrency=4,
         )
     )
     define(app, pool, flavour)

@@ -167,7 +167,8 @@ def test_a_hard_timeout_is_refused_where_nothing_can_be_killed(pool: str) -> Non
         Worker(limited(pool)).run_until_idle(PATIENCE)
     assert str(caught.value) == (
         f"task 'mine.killable' has a hard_timeout, and the {pool} pool cannot kill jobs: "
-        "use pool='processes', or unsupported_limits='warn' to go without the limit"
+        "run `taskmq worker` without a pool, use pool='processes', or set "
+        "unsupported_limits='warn' to go without the limit"
     )
 
 

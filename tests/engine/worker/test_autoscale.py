@@ -36,7 +36,7 @@ def test_activity_resets_the_scale_down_delay() -> None:
 
 def test_a_pool_of_threads_cannot_be_scaled() -> None:
     app = App(Config(transport="memory://", autoscale=(1, 2)))
-    with pytest.raises(ConfigError, match="autoscale requires the processes pool"):
+    with pytest.raises(ConfigError, match="autoscale requires pool='processes'"):
         Worker(app).run_until_idle()
 
 

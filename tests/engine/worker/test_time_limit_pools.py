@@ -1,4 +1,4 @@
-"""With no pool named, a worker uses one that can end its jobs at their time limits."""
+"""A worker that names no pool ends its jobs at their time limits."""
 
 import asyncio
 import os
@@ -8,16 +8,26 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq import App, Config, ConfigError, JobState, Retry, SoftTimeLimit, Task, current_task
+from taskmq import (
+    App,
+    Config,
+    ConfigError,
+    JobState,
+    Retry,
+    SoftTimeLimit,
+    Task,
+    batch,
+    current_task,
+)
 from taskmq.cli.main import main
-from taskmq.schedule import every
-from taskmq.testing import eager, worker_for
-from taskmq.worker import Worker, WorkerHook
+from taskmq.codec import SKIPPED
+from taskmq.testing import FakeClock, eager, worker_for
+from taskmq.worker import Worker
 
 
 @pytest.fixture
@@ -40,22 +50,16 @@ def hang():
     time.sleep(3600)
 
 
+def hang_with(items):
+    hang()
+
+
 async def fetch():
     return "fetched"
 
 
 def drain(app, *options):
     return main(["worker", "--app", "shop", "--until-idle", *options], app=app)
-
-
-def pool_of(app, **options):
-    class Stop(WorkerHook):
-        def on_ready(self, worker):
-            worker.stop()
-
-    worker = Worker(app, hook=Stop(), **options)
-    worker.run()
-    return worker.config.pool
 
 
 @pytest.mark.parametrize(
@@ -77,34 +81,55 @@ def test_a_hung_job_fails_and_the_next_one_runs(make_app, policy, settings, opti
     assert later.get(0) == "ran"
 
 
-def test_the_limits_of_routes_and_schedules_count(make_app):
-    routed = make_app(router={"hang": {"timeout": 5}})
-    routed.task(name="hang")(hang)
-    scheduled = make_app()
-    scheduled.schedule(
-        every(scheduled.task(name="hang")(hang), seconds=1e9, options={"timeout": 5})
-    )
-    assert pool_of(routed) == pool_of(scheduled) == "processes"
+def test_the_limit_of_a_call_a_route_or_a_batch_stops_the_job(make_app):
+    app = make_app(router={"routed": {"timeout": 0.05}})
+    jobs = [
+        app.task(name="called")(hang).submit(timeout=0.05),
+        app.task(name="routed")(hang).delay(),
+        *app.task(name="batch", timeout=0.05)(batch(size=2)(hang_with)).submit_many([(1,), (2,)]),
+    ]
+    assert drain(app) == 0
+    assert {job.record.failure.type for job in jobs} == {"taskmq.errors.SoftTimeLimit"}
 
 
-def test_a_worker_for_both_kinds_refuses_and_workers_for_each_start(make_app):
-    app = make_app()
-    app.task(name="hang", queue="timed", timeout=1)(hang)
-    app.task(name="fetch")(fetch)
-    with pytest.raises(ConfigError, match=r"'hang' is a plain.*'fetch' is async.*--queues"):
-        pool_of(app)
-    assert pool_of(app, queues=["timed"]) == "processes"
-    assert pool_of(app, queues=["default"]) == "asyncio"
-    assert pool_of(app, config=app.config.replace(pool="asyncio")) == "asyncio"
+@pytest.mark.parametrize("limit", ["timeout", "hard_timeout"])
+def test_an_async_task_is_cancelled_on_the_loop_at_either_limit(make_app, limit):
+    app, pids = make_app(), []
+
+    @app.task(**{limit: 0.05})
+    async def nap():
+        pids.append(os.getpid())
+        await asyncio.sleep(3600)
+
+    job = nap.delay()
+    assert drain(app) == 0
+    error = "SoftTimeLimit" if limit == "timeout" else "HardTimeLimit"
+    assert (job.record.failure.type, pids) == (f"taskmq.errors.{error}", [os.getpid()])
 
 
-def test_a_timed_task_of_another_queue_does_not_count(make_app):
-    app = make_app()
-    app.task(name="hang", queue="timed", timeout=1)(hang)
-    assert pool_of(app, queues=["default"]) == "threads"
+@pytest.mark.parametrize("days", [30, 1e9])
+@pytest.mark.parametrize("settings", [{}, {"pool": "processes"}])
+def test_a_limit_beyond_the_longest_wait_of_the_system_is_harmless(make_app, settings, days):
+    app = make_app(**settings)
+    limits = {"timeout": days * 86_400, "hard_timeout": days * 86_400 + 1}
+    job = app.task(name="nap", **limits)(lambda: time.sleep(0.05)).delay()
+    assert drain(app) == 0
+    assert (job.state, job.record.deliveries) == (JobState.SUCCEEDED, 1)
 
 
-def test_workers_that_do_not_own_their_process_keep_jobs_in_it(make_app):
+def test_the_claim_of_a_timed_job_lasts_for_the_dedup_window(make_app):
+    app = make_app(lease=0.5, heartbeat_interval=0.1, dedup_ttl=3600)
+    once = app.task(name="once", timeout=60, dedup="key")(lambda: 1)
+    first = once.delay()
+    assert drain(app) == 0
+    with App(app.config, clock=FakeClock(time.time() + 600)) as later:
+        second = later.task(name="once", dedup="key")(lambda: 2).delay()
+        Worker(later).run_until_idle(PATIENCE)
+        assert second.record.result.codec == SKIPPED
+    assert first.get(0) == 1
+
+
+def test_the_workers_of_tests_keep_jobs_in_their_process(make_app):
     app = make_app()
     pid = app.task(name="pid", timeout=60)(lambda: os.getpid())
     jobs = [pid.delay()]
@@ -112,25 +137,54 @@ def test_workers_that_do_not_own_their_process_keep_jobs_in_it(make_app):
     with worker_for(app) as driver:
         jobs.append(pid.delay())
         driver.run_until_idle()
+    assert [job.get(0) for job in jobs] == [os.getpid()] * 2
+
+
+@contextmanager
+def serving(app):
     worker = Worker(app)
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:
-        jobs.append(pid.delay())
-        wait_for(jobs[-1].ready)
+        wait_for(lambda: worker.health().ready)
+        yield
     finally:
         worker.stop()
         thread.join()
-    assert [job.get(0) for job in jobs] == [os.getpid()] * 3
 
 
-def test_threads_remain_where_processes_cannot_work(make_app, monkeypatch):
-    local, on_windows = make_app(transport="memory://"), make_app()
-    for app in (local, on_windows):
-        app.task(name="hang", timeout=1)(hang)
-    assert pool_of(local) == "threads"
-    monkeypatch.delattr(os, "fork")
-    assert pool_of(on_windows) == "threads"
+def test_a_store_in_memory_refuses_a_timed_job_at_its_submit(make_app):
+    app = make_app(transport="memory://")
+    plain, awaited = app.task(name="plain")(lambda: 1), app.task(name="fetch", timeout=60)(fetch)
+    with serving(app):
+        with pytest.raises(ConfigError, match=r"'plain' has a time limit.*store memory://"):
+            plain.submit(timeout=60)
+        assert (plain.delay().get(PATIENCE), awaited.delay().get(PATIENCE)) == (1, "fetched")
+    assert plain.submit(timeout=60).state is JobState.QUEUED  # for a test's worker
+
+
+@pytest.mark.parametrize("cause", ["cannot import the app", "need Unix"])
+def test_timed_jobs_are_parked_where_no_child_can_load_the_app(
+    make_app, monkeypatch, caplog, cause
+):
+    app = make_app(start_method=None)
+    if cause == "need Unix":
+        monkeypatch.delattr(os, "fork")
+    plain = app.task(name="plain")(lambda: 1)
+    batched = app.task(name="batch", timeout=60)(batch(size=2)(hang_with))
+    timed = [plain.submit(timeout=60), *batched.submit_many([(1,), (2,)])]
+    with serving(app):
+        assert plain.delay().get(PATIENCE) == 1
+        wait_for(lambda: all(job.record.parked_reason == "needs_processes_pool" for job in timed))
+    assert cause in caplog.text
+
+
+@pytest.mark.parametrize("settings", [{}, {"transport": "memory://"}])
+def test_a_limit_can_be_waived_where_no_child_can_load_the_app(make_app, settings):
+    app = make_app(start_method=None, unsupported_limits="warn", **settings)
+    pid = app.task(name="pid", timeout=60)(lambda: os.getpid())
+    with serving(app):
+        assert pid.delay().get(PATIENCE) == os.getpid()
 
 
 def swallow():
@@ -263,13 +317,12 @@ def test_a_new_interpreter_knows_that_timeouts_are_final(tmp_path):
     assert output.strip().endswith("SoftTimeLimit")
 
 
-@pytest.mark.parametrize("settings", [{}, {"pool": "threads"}])
 @pytest.mark.parametrize("limit", ["timeout", "hard_timeout"])
-def test_a_call_with_its_own_limit_runs_in_a_thread(make_app, settings, limit):
-    app = make_app(**settings)
-    job = app.task(name="quick")(lambda: 1).options(**{limit: 60}).delay()
+def test_a_named_threads_pool_runs_a_call_with_a_limit_in_a_thread(make_app, limit):
+    app = make_app(pool="threads")
+    job = app.task(name="pid")(lambda: os.getpid()).options(**{limit: 60}).delay()
     assert drain(app) == 0
-    assert job.get(0) == 1
+    assert job.get(0) == os.getpid()
 
 
 class WithAsyncHook(Task):

@@ -46,7 +46,7 @@ PARKED = {
     "undecodable_arguments": "the worker cannot decode its arguments",
     "unsupported_version": "it was written by a later version of taskmq than the worker's",
     "needs_asyncio_pool": "its task is async def, and the worker that took it has another pool",
-    "needs_processes_pool": "its task has a hard_timeout, which that worker's pool cannot enforce",
+    "needs_processes_pool": "it needs a child process, and that worker's log says why it got none",
     "needs_shared_store": "its task has a dedup key, and the worker's children lack the store",
 }
 

@@ -7,7 +7,7 @@ import importlib
 import os
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
@@ -24,6 +24,7 @@ from taskmq.plugins import entry_points
 from .exits import CommandFailed, Exit
 
 __all__ = [
+    "child_factory",
     "explain_import",
     "find_object",
     "load_app",
@@ -126,6 +127,15 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
     if kind.__module__.partition(".")[0] == "celery":
         raise ConfigError(f"{shown} is a Celery app: run it with `celery -A {name}`")
     raise ConfigError(f"{shown} is of type {kind.__qualname__}, not a taskmq.App")
+
+
+def child_factory(arguments: argparse.Namespace) -> Callable[[], tuple[str, bytes]]:
+    """A `FrontEnd.child_factory` with which a child process loads the app as the command did."""
+    return lambda: (f"{__name__}:{load_in_child.__name__}", _spec(arguments).encode())
+
+
+def load_in_child(spec: bytes) -> App:
+    return load_app(spec.decode())
 
 
 def find_object(spec: str) -> Any:

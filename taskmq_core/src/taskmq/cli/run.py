@@ -18,7 +18,7 @@ from taskmq.base.worker_names import unique_name
 from taskmq.scheduler.embedded import EmbeddedScheduler
 from taskmq.worker import Worker, WorkerHook
 
-from .app_loading import open_app, program_of, run_front_end
+from .app_loading import child_factory, open_app, program_of, run_front_end
 from .logging_setup import set_up_process
 from .service import node_name
 from .store_wait import wait_for_store
@@ -86,10 +86,6 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
             raise ConfigError("--exclude-queues leaves no queue: name others with -Q")
     if arguments.task_timeout or arguments.task_hard_timeout:
         app.add_hook(_DefaultTimeouts(config, arguments.task_timeout, arguments.task_hard_timeout))
-        config = config.replace(  # for the choice of the pool
-            task_timeout=config.task_timeout or arguments.task_timeout or None,
-            task_hard_timeout=config.task_hard_timeout or arguments.task_hard_timeout or None,
-        )
     _check_dependencies(app, queues or app._runtime.front_end.default_worker_queues())
     worker_process = WorkerProcess(
         ServiceManager.from_env(),
@@ -109,6 +105,9 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         scheduler=False,  # `_scheduler` adds one that knows the program's name
     )
     made._is_command = True
+    front_end = app._runtime.front_end
+    if front_end.child_factory is None and getattr(arguments, "loaded_app", None) is None:
+        front_end.child_factory = child_factory(arguments)
     if app.config.wait_for_store:
         wait_for_store(app)
     if arguments.purge:
@@ -138,12 +137,12 @@ class _DefaultTimeouts(WorkerHook):
                     f"warning: this worker's {name} of {given:g} s has no effect: the app's "
                     f"settings give each job one of {setting:g} s. Remove one of the two"
                 )
+        if hard_timeout and config.names_pool and config.pool != "processes":
+            _note(f"warning: a hard timeout has no effect in the {config.pool} pool")
         is_too_late = timeout and hard_timeout and timeout >= hard_timeout
         self._limits = (None if is_too_late else timeout, hard_timeout)
 
     def on_ready(self, worker: Worker) -> None:
-        if self._limits[1] and worker.config.pool != "processes":
-            _note(f"warning: a hard timeout has no effect in the {worker.config.pool} pool")
         for name in worker.app.tasks.names():
             worker.limit_time(name, *self._limits)
 

@@ -22,12 +22,14 @@ from functools import partial, reduce
 from types import FrameType
 from typing import TYPE_CHECKING
 
+from taskmq.base.threads.bounded_waits import capped
 from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import MessageError, TransportError
 from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.jobs.envelope import load
 from taskmq.pools.monitoring_agents import flush_agents
 from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
+from taskmq.tasks.context import TaskContext
 from taskmq.transport import Delivery
 from taskmq.worker import Health, Worker, WorkerHook, WorkerReport
 from taskmq.worker.signals import RepeatFilter
@@ -178,7 +180,7 @@ class WorkerProcess(WorkerHook):
     def _watch(self) -> None:
         while True:
             until = min(self._force_at, self._report_at)
-            timeout = None if until == FOREVER else max(0.001, until - time.monotonic())
+            timeout = None if until == FOREVER else max(0.001, capped(until - time.monotonic()))
             self._reader.settimeout(timeout)
             try:
                 received = self._reader.recv(4096)
@@ -247,8 +249,9 @@ class WorkerProcess(WorkerHook):
     def _force(self) -> None:
         """Force the exit of a worker whose thread is blocked by a job."""
         self._force_at = FOREVER
-        is_unwinding = (
-            self._worker.config.pool not in ("solo", "threads") and self._worker.running()
+        has_threads = self._worker.config.pool in ("solo", "threads")
+        is_unwinding = any(
+            not (has_threads and isinstance(job, TaskContext)) for job in self._worker.running()
         )
         if is_unwinding and not self._has_waited_for_pool:
             self._has_waited_for_pool = True

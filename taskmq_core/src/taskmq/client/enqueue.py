@@ -80,6 +80,8 @@ def store_jobs(
     """
     transport = to.transport
     check_jobs(sealed, to.store_name, known_capabilities(transport))
+    if (check := to.check_new_jobs) is not None:
+        check(sealed)
     enqueue = partial(_enqueue, to, transport, now, connection)
     try:
         stored = enqueue(sealed, failure)

@@ -88,6 +88,10 @@ class Runtime(StoreAccess):
     """The event loop of the web application that is running in this process, if any. Eager mode and
     the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
 
+    check_new_jobs: Callable[[Sequence[Sealed]], None] | None = None
+    """Set by the worker of a store that is local to this process. Raises `ConfigError` for a job
+    that it cannot run."""
+
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""
     send_to_worker: Callable[[bytes], None] | None = None

@@ -68,7 +68,7 @@ UNRUNNABLE: dict[str, Exception] = {
     UNDECRYPTABLE: DecryptionError("no worker here has its encryption key, or it is damaged"),
     "arguments_do_not_fit": TypeError("its arguments fit the task of no worker here"),
     NEEDS_ASYNCIO: ConfigError("its task is async def, and no worker here has the asyncio pool"),
-    NEEDS_PROCESSES: ConfigError("its task has a hard_timeout, which no worker here can enforce"),
+    NEEDS_PROCESSES: ConfigError("it needs a child process, and no worker here can run it in one"),
     NEEDS_STORE: ConfigError("its task has a dedup key, and no child here can reach the store"),
 }
 """The reasons for parking a job, and the failure that is stored if it stays parked too long."""
@@ -124,13 +124,13 @@ class Admission:
             return outcome
         is_own = self._runtime.foreign is None
         task = self._find(envelope.task) if is_own else self.task_of(envelope)
-        if task is None:
-            return self.park(delivery, "unknown_task", envelope)
-        refusal = self.refusals.get(task.name) if self.refusals else None
+        refusal = self.refusals.get(task.name if task else envelope.task) if self.refusals else None
         if refusal is not None:
             level = self._log_level(envelope, refusal.reason)
             logger.log(level, "job %s is parked: %s", envelope.id, refusal.text)
             return self.park(delivery, refusal.reason, envelope)
+        if task is None:
+            return self.park(delivery, "unknown_task", envelope)
         spec = task._taskmq_spec
         try:
             if envelope.codec == OFFLOADED:

@@ -54,6 +54,7 @@ from .unsuitable_tasks import Refusal
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
+    from taskmq.tasks.task import Task
 
 __all__ = [
     "UNRUNNABLE",
@@ -136,6 +137,14 @@ class Executor:
     def admit(self, delivery: Delivery) -> Attempt | Outcome:
         """Decode and check a delivery. Return an `Attempt`, or the `Outcome` if it cannot run."""
         return self._admission.admit(delivery)
+
+    def task_of(self, envelope: Envelope) -> Task[..., Any] | None:
+        """The task that runs a job, if the app has it."""
+        return self._admission.task_of(envelope)
+
+    def park(self, delivery: Delivery, reason: str, envelope: Envelope) -> Outcome:
+        """The outcome of a job that this worker cannot run, for a reason of `UNRUNNABLE`."""
+        return self._admission.park(delivery, reason, envelope)
 
     def needs_thread(self, delivery: Delivery) -> bool:
         """Whether the asyncio pool would run the delivery in a thread."""

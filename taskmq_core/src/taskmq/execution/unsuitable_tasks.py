@@ -36,7 +36,7 @@ def unsuitable_tasks(
             found[task.name] = Refusal(
                 NEEDS_ASYNCIO,
                 f"task {task.name!r} is async def, which the {pool} pool cannot run: "
-                "use pool='asyncio', or make it a plain function (asyncio.run inside it works)",
+                "name no pool, or use pool='asyncio'",
             )
         elif task.policy.dedup is not None and not reaches_store:
             found[task.name] = Refusal(
@@ -48,7 +48,8 @@ def unsuitable_tasks(
         elif task.policy.hard_timeout is not None and refuses_hard_limits:
             found[task.name] = Refusal(
                 NEEDS_PROCESSES,
-                f"task {task.name!r} has a hard_timeout, and the {pool} pool cannot kill jobs: use"
-                " pool='processes', or unsupported_limits='warn' to go without the limit",
+                f"task {task.name!r} has a hard_timeout, and the {pool} pool cannot kill jobs: run"
+                " `taskmq worker` without a pool, use pool='processes', or set"
+                " unsupported_limits='warn' to go without the limit",
             )
     return found

@@ -33,6 +33,7 @@ __all__ = [
     "NOT_KEPT",
     "OWN",
     "SHORTENED",
+    "TIME_LIMIT_MARKER",
     "VERSION",
     "AckPolicy",
     "Dependency",
@@ -340,6 +341,8 @@ def _expanded(envelope: Envelope) -> Envelope:
 
 Limits = tuple[float | None, float | None]
 """``timeout`` and ``hard_timeout``, seconds."""
+TIME_LIMIT_MARKER = b'timeout"'
+"""Present in every envelope with a time limit, so most others need no decoding."""
 
 
 class _Limits(msgspec.Struct):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from taskmq.base.threads.greenlets import LIBRARIES
 from taskmq.errors import ConfigError
@@ -13,11 +13,14 @@ from taskmq.plugins import PREFIX
 
 from .base import Done, Execute, Pool, RunningJob, Setting
 from .green import GreenPool
+from .mixed import MixedPool
 from .solo import SoloPool
 from .threads import ThreadPool
 
 if TYPE_CHECKING:
     import asyncio
+
+    from .aio import AsyncioPool
 
 __all__ = [
     "POOLS",
@@ -28,6 +31,7 @@ __all__ = [
     "Setting",
     "SoloPool",
     "ThreadPool",
+    "make_default_pool",
     "make_pool",
 ]
 
@@ -60,6 +64,12 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
         return POOLS[kind](concurrency)
     except KeyError:
         raise ConfigError(f"unknown pool {kind!r} (available: {', '.join(POOLS)})") from None
+
+
+def make_default_pool(kind: str, concurrency: int, setting: Setting) -> Pool:
+    """The pool of a worker that names none. ``kind`` is ``threads`` or ``asyncio``."""
+    local = cast("ThreadPool | AsyncioPool", make_pool(kind, concurrency, setting))
+    return MixedPool(local, setting)
 
 
 def _slots_within(thread_limit: int, kind: str, concurrency: int, setting: Setting) -> int:

@@ -40,7 +40,7 @@ from taskmq.execution.executor import (
 from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess, was_interrupted
+from .base import ChildRunner, Done, Execute, InProcess, was_interrupted
 from .cancellation import CoroutineCanceller, call_soon
 from .helper_threads import HelperThreads
 from .thread_budget import ThreadBudget
@@ -87,6 +87,7 @@ class AsyncioPool(InProcess):
         thread_limit: int | None = None,
     ) -> None:
         self.slots = concurrency
+        self.child_runner: ChildRunner | None = None
         self._executor = executor
         self._new_event_loop = new_event_loop
         self._host_loop = host_loop
@@ -239,7 +240,7 @@ class AsyncioPool(InProcess):
     async def _run_jobs(self, loop: asyncio.AbstractEventLoop, first: Attempt | None) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
         # Shared until a job suspends: jobs that never suspend leave it unused.
-        canceller = CoroutineCanceller(loop)
+        canceller = CoroutineCanceller(loop, has_hard_limits=self.child_runner is not None)
         spent = 0.0
         job: Attempt | Delivery | None = first or self._next()
         while job is not None:
@@ -271,6 +272,9 @@ class AsyncioPool(InProcess):
         """Run a job until it first suspends or finishes. ``None`` if it moved to a thread."""
         if isinstance(job, Attempt):
             attempt = job
+        elif self.child_runner is not None and self.child_runner.takes(job):
+            self._threads.run(partial(self._run_in_child, self.child_runner, job))
+            return None
         elif OFFLOADED_MARKER in job.envelope:  # fetching its arguments may block
             self._fetchers.run(partial(self._fetch, job))
             return None
@@ -391,6 +395,10 @@ class AsyncioPool(InProcess):
         except BaseException as error:  # do not let an interrupt end this thread
             outcome = internal_error_outcome(attempt.delivery, error)
         self._done(outcome)
+        self._call_soon(self._free_thread)
+
+    def _run_in_child(self, child_runner: ChildRunner, delivery: Delivery) -> None:
+        child_runner.run(delivery)
         self._call_soon(self._free_thread)
 
     def _free_thread(self) -> None:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 __all__ = [
     "AnnouncesShutdown",
     "CanBlock",
+    "ChildRunner",
     "Done",
     "Execute",
     "InProcess",
@@ -66,9 +67,6 @@ class Setting:
     """Takes the task's name when a job starts in a child process."""
     fail: Callable[[Exception], None] = field(default=lambda error: None)
     """Stops the worker gracefully, and then makes it raise the error. Thread-safe."""
-    has_final_timeouts: bool = False
-    """Whether the processes pool fails an attempt that has caught its ``timeout``, and kills one
-    that goes on without a ``hard_timeout``."""
 
 
 class RunningJob(Protocol):
@@ -114,7 +112,7 @@ class Pool(Protocol):
 
     @property
     def remote(self) -> Mapping[str, RunningJob] | None:
-        """The jobs running in other processes, by id; ``None`` if the executor tracks them."""
+        """The running jobs by id; ``None`` if the executor tracks them all."""
 
     @property
     def slots(self) -> int:
@@ -163,6 +161,16 @@ class Pool(Protocol):
         Returns false if a job is still running. That job continues, and its outcome still goes to
         ``done``.
         """
+
+
+class ChildRunner(Protocol):
+    """Runs some of the jobs of a threads or asyncio pool in child processes."""
+
+    def takes(self, delivery: Delivery) -> bool:
+        """Whether the job is for `run`. It does not block."""
+
+    def run(self, delivery: Delivery) -> None:
+        """Block until the job needs its slot no longer. The runner reports the outcome itself."""
 
 
 @runtime_checkable

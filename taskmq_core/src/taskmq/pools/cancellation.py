@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from taskmq.errors import JobCancelled, SoftTimeLimit
+from taskmq.errors import HardTimeLimit, JobCancelled, SoftTimeLimit
 from taskmq.jobs.deliveries import ReleaseInPlace
 from taskmq.tasks.context import CoroutineContext
 from taskmq.transport import Delivery
@@ -19,20 +19,24 @@ __all__ = ["CoroutineCanceller", "call_soon"]
 
 
 class CoroutineCanceller:
-    """Cancels one job's coroutine and records why. See `taskmq.execution.executor.Interrupter`."""
+    """Cancels one job's coroutine and records why. See `taskmq.execution.executor.Interrupter`.
+
+    With ``has_hard_limits``, a ``hard_timeout`` cancels it too.
+    """
 
     __slots__ = (
         "_cause",
         "_context",
+        "_has_hard_limits",
         "_loop",
         "_since",
-        "_timer",
+        "_timers",
         "ended_by",
         "released",
         "task",
     )
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, *, has_hard_limits: bool = False) -> None:
         self.task: asyncio.Task[None] | None = None
         """The asyncio task to cancel; ``None`` before `attach`."""
         self.released: list[Delivery] | None = None
@@ -43,11 +47,12 @@ class CoroutineCanceller:
         self._context: CoroutineContext | None = None  # while the body of the task runs
         self._cause: BaseException | None = None  # the cause of the last cancellation
         self._since = 0.0  # event loop time at which a body with a timeout began
-        self._timer: asyncio.TimerHandle | None = None
+        self._has_hard_limits = has_hard_limits
+        self._timers: tuple[asyncio.TimerHandle, ...] = ()
 
     def hold(self, context: CoroutineContext) -> None:
         self._context = context
-        if context.envelope.timeout is not None:
+        if context.envelope.timeout is not None or context.envelope.hard_timeout is not None:
             self._since = self._loop.time()
         if self.task is not None:
             self._arm(self.task, context)
@@ -64,8 +69,8 @@ class CoroutineCanceller:
             return  # never armed
         if context is not None:
             context.on_cancel = None
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in self._timers:
+            timer.cancel()
 
     def root_cause(self, error: BaseException) -> BaseException:
         if not isinstance(error, asyncio.CancelledError) or self._cause is None:
@@ -100,16 +105,19 @@ class CoroutineCanceller:
             if self._cause is not None:
                 task.cancel(self._cause)
             return
-        limit = context.envelope.timeout
-        if limit is not None:
-            cause = SoftTimeLimit(f"timeout of {limit:g} s is over")
-            left = max(0.0, self._since + limit - self._loop.time())
-            self._timer = self._loop.call_later(left, self._cancel, cause)
+        soft, hard = context.envelope.timeout, context.envelope.hard_timeout
+        if soft is not None:
+            self._cancel_after(soft, SoftTimeLimit(f"timeout of {soft:g} s is over"))
+        if hard is not None and self._has_hard_limits:
+            self._cancel_after(hard, HardTimeLimit(f"hard_timeout of {hard:g} s is over", hard))
         context.on_cancel = self._on_cancel
         if context.cancelled:  # cancelled before the callback was set
             self.terminate(context.id)
         elif self._cause is not None:
             task.cancel()
+
+    def _cancel_after(self, seconds: float, cause: BaseException) -> None:
+        self._timers += (self._loop.call_at(self._since + seconds, self._cancel, cause),)
 
     def _cancel(self, cause: BaseException) -> None:
         if isinstance(self._cause, JobCancelled):

@@ -1,4 +1,4 @@
-"""The threads pool, the default: suited to I/O-bound tasks.
+"""The threads pool: suited to I/O-bound tasks.
 
 Pending deliveries are in one deque. Popping is atomic, which makes `withdraw` safe: a slot and the
 owner cannot both get the same delivery. A slot that finds the deque empty adds its own lock to the
@@ -18,7 +18,7 @@ from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.execution.executor import internal_error_outcome, run_one
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess
+from .base import ChildRunner, Done, Execute, InProcess
 
 __all__ = ["ThreadPool"]
 
@@ -35,6 +35,7 @@ class ThreadPool(InProcess):
 
     def __init__(self, concurrency: int) -> None:
         self.slots = concurrency
+        self.child_runner: ChildRunner | None = None
         self._pending: deque[Delivery] = deque()
         self._idle: deque[threading.Lock] = deque()
         self._threads: list[threading.Thread] = []
@@ -89,6 +90,7 @@ class ThreadPool(InProcess):
         wakeup = threading.Lock()
         wakeup.acquire()
         take, execute, done = self._pending.popleft, self._execute, self._done
+        child_runner = self.child_runner
         while True:
             try:
                 delivery = take()
@@ -96,6 +98,9 @@ class ThreadPool(InProcess):
                 if self._stopping:
                     return
                 self._sleep(wakeup)
+                continue
+            if child_runner is not None and child_runner.takes(delivery):
+                child_runner.run(delivery)
                 continue
             try:
                 outcome = run_one(execute, delivery)

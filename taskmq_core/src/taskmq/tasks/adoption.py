@@ -24,6 +24,7 @@ __all__ = [
     "announce",
     "check_arguments",
     "find_app",
+    "module_of",
     "set_adopter",
     "unowned",
 ]
@@ -42,7 +43,7 @@ def announce(task: Task[..., Any], *, needs_front_end: bool = False) -> None:
     """Record a new app-less task. With ``needs_front_end`` it is a shared task of Celery at once,
     and uses Celery's default app until the program creates one."""
     _tasks[id(task)] = task
-    if _module_of(task) in INCLUDED:
+    if module_of(task) in INCLUDED:
         return
     if _adopter is not None:
         _adopt(_adopter, task)
@@ -56,7 +57,7 @@ def announce(task: Task[..., Any], *, needs_front_end: bool = False) -> None:
 def unowned() -> list[Task[..., Any]]:
     """The app-less tasks that no app has registered or named in ``include=``, oldest first."""
     tasks = list(_tasks.values())
-    return [task for task in tasks if task._app is None and _module_of(task) not in INCLUDED]
+    return [task for task in tasks if task._app is None and module_of(task) not in INCLUDED]
 
 
 def adopter() -> App | None:
@@ -78,7 +79,7 @@ def set_adopter(app: App) -> None:
 
 def find_app(task: Task[..., Any]) -> None:
     """Register a task with the app that named its module in ``include=``, if there is one."""
-    module = _module_of(task)
+    module = module_of(task)
     app = INCLUDED.get(module)
     if app is not None:
         app.include(module)
@@ -111,6 +112,6 @@ def _adopt(app: App, task: Task[..., Any]) -> None:
         app.register(task)
 
 
-def _module_of(task: Task[..., Any]) -> str:
+def module_of(task: Task[..., Any]) -> str:
     module: str = getattr(task, "__wrapped__", type(task)).__module__
     return module

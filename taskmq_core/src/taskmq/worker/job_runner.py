@@ -19,6 +19,7 @@ from taskmq.jobs.active_job import process_jobs
 from taskmq.pools import Pool, RunningJob, Setting
 from taskmq.pools.green import GreenPool
 from taskmq.pools.lifespans import Lifespans
+from taskmq.pools.mixed import MixedPool
 from taskmq.tasks.batching import batch_policy_of
 from taskmq.transport import Delivery
 
@@ -38,8 +39,7 @@ LAST_LOGS_TIMEOUT = 1.0
 
 
 class JobRunner:
-    """Everything that runs a task's code. ``extend`` renews the lease of a running job. With
-    ``enforces_limits``, a ``timeout`` is final: see `Setting.has_final_timeouts`.
+    """Everything that runs a task's code. ``extend`` renews the lease of a running job.
 
     Raises `ConfigError` if the pool or a hook does not suit the app.
     """
@@ -56,7 +56,6 @@ class JobRunner:
         extend: Callable[[Delivery], bool],
         on_job_start: Callable[[str], None] | None,
         pools: Callable[[str, int, Setting], Pool],
-        enforces_limits: bool,
     ) -> None:
         self._runtime = runtime
         self.dedup = Dedup(runtime, lease=config.lease)
@@ -77,13 +76,12 @@ class JobRunner:
             keep_log,
             on_job_start,
             inbox.fail,
-            has_final_timeouts=enforces_limits,
         )
         slots = config.concurrency if config.autoscale is None else config.autoscale[0]
         self.pool = pools(config.pool, slots, setting)
         if config.autoscale is not None and not self.controls_slots:
             raise ConfigError(
-                f"autoscale requires the processes pool: {config.pool!r} has a fixed size"
+                f"autoscale requires pool='processes': {config.pool!r} has a fixed size"
             )
         for hook in hooks:
             hook.validate(runtime.app)
@@ -98,12 +96,16 @@ class JobRunner:
         return self.pool.has_children or isinstance(self.pool, GreenPool)
 
     @property
+    def enforces_hard_limits(self) -> bool:
+        return self.controls_slots or isinstance(self.pool, MixedPool)
+
+    @property
     def terminates_jobs(self) -> bool:
         """Whether ``terminate`` does more in this pool than a plain revocation."""
         ends_coroutines = (
             self.pool.runs_coroutines and not self._runtime.front_end.interrupts_coroutines
         )
-        return self.controls_slots or ends_coroutines
+        return self.enforces_hard_limits or ends_coroutines
 
     def prepare(self) -> None:
         """Called in the worker's thread, before the pool starts."""
@@ -128,18 +130,19 @@ class JobRunner:
         for task in runtime.tasks:
             if (injection := task._taskmq_spec.injection) is not None:
                 injection.check_supplied()
+        refuses = config.unsupported_limits == "refuse"
         refusals = unsuitable_tasks(
             runtime,
             config.pool,
             runs_coroutines=pool.runs_coroutines,
             reaches_store=runtime.transport.capabilities.shared or not pool.has_children,
-            refuses_hard_limits=not self.controls_slots and config.unsupported_limits == "refuse",
+            refuses_hard_limits=refuses and not self.enforces_hard_limits,
         )
         self.executor.refuse(refusals)
         for name, refusal in refusals.items():
             if runtime.routing.usual_queue(runtime.tasks[name], default) in queues:
                 raise ConfigError(refusal.text)
-        if self.controls_slots or config.unsupported_limits == "refuse":
+        if refuses or self.enforces_hard_limits:
             return
         unlimited = [task for task in runtime.tasks if task.policy.hard_timeout is not None]
         if not unlimited:
@@ -147,7 +150,7 @@ class JobRunner:
         names = ", ".join(repr(task.name) for task in unlimited)
         logger.warning(
             "hard_timeout has NO EFFECT in the %s pool, which cannot kill jobs: "
-            "task %s may run forever (use pool='processes' to enforce it)",
+            "task %s may run forever (name no pool to enforce it)",
             config.pool,
             names,
         )

@@ -23,13 +23,13 @@ from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook, WorkerReport, call_start_hooks, check_hook, hooks_of
 from taskmq.jobs.limits import Rate, check_rate, rate_of
-from taskmq.pools import Pool, RunningJob, Setting, make_pool
+from taskmq.pools import Pool, RunningJob, Setting, make_default_pool, make_pool
 from taskmq.pools.base import ReportsLater, Suspendable
+from taskmq.pools.child_programs import check_not_loading
 from taskmq.transport import Delivery, Settlement
 
 from .inbox import Inbox
 from .monitoring.health import Health
-from .pool_choice import can_use_processes, default_pool, in_process_pool
 from .session import Session
 
 __all__ = ["Worker"]
@@ -358,6 +358,7 @@ class Worker:
         It yields when the pool has started, when a shutdown has begun, and then the report. After
         that it raises the error that has stopped the worker, if any.
         """
+        check_not_loading()
         is_service = not until_idle
         if not self._run_lock.acquire(blocking=False):
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
@@ -365,32 +366,21 @@ class Worker:
             with ExitStack() as stack:
                 stack.enter_context(supervising(self._inbox.fail))
                 self.app.load()
-                enforces_limits = self._choose_pool(owns_process=is_service or self._is_command)
+                if self._chooses_pool:
+                    is_async = any(task._taskmq_spec.is_async for task in self.app.tasks)
+                    self.config = self.config.replace(pool="asyncio" if is_async else "threads")
                 created = [create(self.config, stack) for create in RUN_HOOKS]
                 if is_service and self._has_scheduler:
                     created.append(SCHEDULER[0](self.app, stack))
                 self._run_hooks = [hook for hook in created if hook is not None]
-                session = self._create_session(enforces_limits)
+                session = self._create_session(is_service or self._is_command)
                 yield from self._run_session(session, until_idle, deadline)
         finally:
             self._run_hooks = []
             self._run_lock.release()
 
-    def _choose_pool(self, *, owns_process: bool) -> bool:
-        """Set the pool if none is named. Return whether it was chosen to enforce time limits."""
-        if not self._chooses_pool:
-            return False
-        app = self.app
-        enforces_limits = owns_process and can_use_processes(app._runtime)
-        pool = (
-            default_pool(app._runtime, self.config, self.queues)
-            if enforces_limits
-            else in_process_pool(app._runtime)
-        )
-        self.config = self.config.replace(pool=pool)
-        return enforces_limits
-
-    def _create_session(self, enforces_limits: bool) -> Session:
+    def _create_session(self, may_start_children: bool) -> Session:
+        is_mixed = self._chooses_pool and may_start_children
         return Session(
             self.app._runtime,
             self.config,
@@ -408,8 +398,7 @@ class Worker:
             most_taken=max((hook.most_taken for hook in self._hooks_that_take), default=0),
             hooks=self._hooks(),
             stuck_after=self._stuck_after,
-            pools=self._make_pool,
-            enforces_limits=enforces_limits,
+            pools=make_default_pool if is_mixed else self._make_pool,
         )
 
     def _run_session(

@@ -22,9 +22,10 @@ from taskmq.hooks import WorkerHook, call_hooks, call_start_hooks
 from taskmq.jobs.deliveries import BatchDelivery
 from taskmq.jobs.envelope import load
 from taskmq.jobs.limits import Rate, concurrency_gate
-from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
+from taskmq.pools import Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import CanBlock, SharesLeases
 from taskmq.pools.forking import reset_signals_in_forks
+from taskmq.pools.mixed import MixedPool
 from taskmq.records import Dropped, WorkerRecord
 from taskmq.transport import Delivery, Release, Settled, Settlement, keeps_jobs, lease_grace
 
@@ -101,7 +102,6 @@ class Session:
         stuck_after: float = STUCK_AFTER,
         timing: Timing = REAL,
         pools: Callable[[str, int, Setting], Pool] = make_pool,
-        enforces_limits: bool = False,
     ) -> None:
         """Raises `ConfigError` and `TransportError`, before anything has been started."""
         self._runtime, self._config, self._inbox = runtime, config, inbox
@@ -116,7 +116,6 @@ class Session:
             extend=self._extend,
             on_job_start=on_job_start,
             pools=pools,
-            enforces_limits=enforces_limits,
         )
         runtime.check_needs()
         self._transport = runtime.transport
@@ -362,12 +361,13 @@ class Session:
 
         A simulation calls only this, and does the threads' work itself.
         """
-        put: Done = self._inbox.put
-        if self.pool.has_children:
-            put = self._runner.dedup.closing(
-                put, None if self._parts.batches is None else self._parts.batches.job_outcomes
-            )
-        self.pool.start(self._execute, put)
+        put = self._inbox.put
+        put_from_child = self._runner.dedup.closing(
+            put, None if self._parts.batches is None else self._parts.batches.job_outcomes
+        )
+        if isinstance(self.pool, MixedPool):
+            self.pool.child_done = put_from_child
+        self.pool.start(self._execute, put_from_child if self.pool.has_children else put)
         self._runner.lifespans.start(getattr(self.pool, "loop", None), lambda: self._inbox.stop_now)
         self._retrying(self.heartbeat.register)
         self._check_aging()  # a store that was unavailable before has told its capabilities now

@@ -16,7 +16,7 @@ from taskmq.base.deadlines import left
 from taskmq.errors import JobCancelled, ResultTimeout, TransportBusy
 from taskmq.jobs import active_job
 from taskmq.jobs.envelope import load
-from taskmq.pools.processes.forkserver_client import choose_method
+from taskmq.pools.processes.forkserver_client import warn_of_threads
 from taskmq.tasks.context import TaskContext, active_context
 from taskmq.transports.postgres import from_url, listener, pool
 from taskmq.worker import Worker
@@ -237,9 +237,10 @@ def test_a_progress_report_does_not_wait_for_a_full_server(limited_url, caplog):
     assert "was not stored" in caplog.text
 
 
-def test_the_closing_thread_does_not_change_how_children_start(open_store, monkeypatch):
+def test_the_closing_thread_causes_no_warning_before_a_fork(open_store, monkeypatch, caplog):
     store = open_store()
     store.enqueue([job()])
     threads = [threading.current_thread(), store.database.pool._closer]
     monkeypatch.setattr(threading, "enumerate", lambda: threads)
-    assert choose_method(None) == "fork"
+    warn_of_threads()
+    assert not caplog.records

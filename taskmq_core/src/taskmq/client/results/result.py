@@ -263,8 +263,8 @@ class Result(Generic[R]):
         """Revoke the job: it will not start, or is asked to stop if it is running.
 
         Return false if it is finished or unknown. ``by`` records who asked (default ``user@host``).
-        With ``terminate``, a job in the processes pool has its child process killed; in other pools
-        it is only asked to stop. With the id of a chain, a group or a workflow, or of a job that
+        With ``terminate``, a job that runs in a child process is killed; any other job
+        is only asked to stop. With the id of a chain, a group or a workflow, or of a job that
         was replaced, all their jobs are revoked.
         """
         store = self._store

@@ -23,7 +23,9 @@ class _WorkerThread(WorkerHook):
     """Runs the worker. ``ready`` holds the error if it fails to start."""
 
     def __init__(self, app: App) -> None:
-        config = app.config.replace(pool="asyncio", autoscale=None)
+        config = app.config.replace(autoscale=None)
+        if config.names_pool:  # other pools would fork the web server, or not share its loop
+            config = config.replace(pool="asyncio")
         log_jobs(app._runtime.emitter)
         self.worker = Worker(app, config=config, hook=self)
         self.ready: Future[None] = Future()

@@ -13,6 +13,8 @@ from .health import health_of
 
 __all__ = ["workers_group"]
 
+ENTRY_POINT = "taskmq.integrations.litestar.plugin:load_in_child"
+
 
 def workers_group(app: App) -> click.Group:
     """The command group for one app."""
@@ -31,8 +33,10 @@ def workers_group(app: App) -> click.Group:
     ) -> None:
         """Run a worker. OPTIONS are those of `taskmq worker`."""
         context = click.get_current_context()
+        path = context.find_root().obj.app_path
+        app._runtime.front_end.child_factory = lambda: (ENTRY_POINT, path.encode())
         given = {
-            "--app": context.find_root().obj.app_path,  # It names the owner of the schedules.
+            "--app": path,  # It names the owner of the schedules.
             "--queues": ",".join(queues) or None,
             "--concurrency": concurrency,
             "--pool": pool,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pkgutil
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, cast
@@ -76,6 +77,13 @@ class QueuePlugin(InitPluginProtocol, CLIPlugin):
 
     def on_cli_init(self, cli: Group) -> None:
         cli.add_command(workers_group(self.app))
+
+
+def load_in_child(path: bytes) -> App:
+    """The taskmq app of the application or factory that ``litestar workers run`` has loaded."""
+    found = pkgutil.resolve_name(path.decode())
+    web = found if isinstance(found, Litestar) else found()
+    return web.plugins.get(QueuePlugin).app
 
 
 def _trace_jobs_like_requests(web: Litestar, app: App) -> None:

@@ -182,15 +182,14 @@ class Child:
             interrupt=self._soft_limit,
             dedup=Dedup(runtime, lease=settings.config.lease, closes=False),
         )
-        self._executor.refuse(
-            unsuitable_tasks(
-                runtime,
-                settings.config.pool,
-                runs_coroutines=False,
-                reaches_store=settings.shared,
-                refuses_hard_limits=False,
-            )
+        unsuitable = unsuitable_tasks(
+            runtime,
+            settings.config.pool,
+            runs_coroutines=False,
+            reaches_store=settings.shared,
+            refuses_hard_limits=False,
         )
+        self._executor.refuse({**unsuitable, **settings.missing_tasks})
         process_jobs[self] = self._executor.running
         self._is_stopping = False
         self._executor.is_stopping = lambda: self._is_stopping

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 from taskmq.errors import Interrupted, JobCancelled, MalformedEnvelope, UnsupportedVersion
 from taskmq.jobs.deliveries import BatchDelivery, size_of
-from taskmq.jobs.envelope import limits_of, load
+from taskmq.jobs.envelope import TIME_LIMIT_MARKER, limits_of, load
 from taskmq.transport import Delivery
 
 from .child import TOKEN
@@ -295,7 +295,7 @@ class ChildState:
                 works[position] = Work(work.seq, jobs[0], work.lease_ends_at, jobs)
             self.outstanding[work.seq] = work.delivery
             self.outstanding_bytes += size_of(work.delivery)
-            if b'timeout"' in work.delivery.envelope:  # cheaper than parsing every envelope
+            if TIME_LIMIT_MARKER in work.delivery.envelope:
                 soft, hard = limits_of(work.delivery.envelope)[1]
                 if soft is not None:
                     self.soft_limits[work.seq] = soft

@@ -2,8 +2,8 @@
 
 Forking a multi-threaded process copies its locks in whatever state they are in, and a worker has
 threads by the time a child must be replaced. So children come from this single-threaded process,
-which is created before the worker starts its threads. It is a fork of the worker (``fork``), or a
-new interpreter that imports the app once (``forkserver``) or never (``spawn``).
+which is a fork of the worker from before its threads (``fork``), or a new interpreter that imports
+the app once (``forkserver``) or never (``spawn``).
 
 It also makes killing safe. Only the fork server reaps the children, so the process id of a child
 that it has not reaped cannot have been reused.
@@ -28,6 +28,8 @@ from collections.abc import Callable
 from enum import IntEnum
 from types import FrameType
 from typing import NamedTuple, NoReturn
+
+from taskmq.pools.child_programs import module_command
 
 from .signal_senders import open_signal_fd, read_signals
 
@@ -240,5 +242,5 @@ class Spawn:
         for descriptor in fds:
             os.set_inheritable(descriptor, True)
         # Not `subprocess`, which reaps children itself: only the fork server may do that.
-        command = [sys.executable, "-m", ENTRY, "child", *map(str, (os.getpid(), *fds))]
+        command = [*module_command(ENTRY), "child", *map(str, (os.getpid(), *fds))]
         return os.posix_spawn(sys.executable, command, os.environ, setsigmask=())

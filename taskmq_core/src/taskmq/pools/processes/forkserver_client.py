@@ -33,8 +33,8 @@ __all__ = [
     "ForkServerLost",
     "Method",
     "Opcode",
-    "choose_method",
     "describe_exit",
+    "warn_of_threads",
 ]
 
 logger = logging.getLogger("taskmq.pools")
@@ -68,22 +68,18 @@ class Signalled:
     signum: int
 
 
-def choose_method(wanted: Method | None) -> Method:
-    """Return ``wanted``. The default is ``fork``, or ``forkserver`` if other threads are running.
-
-    A fork contains only the thread that forked. Locks that other threads held (of a logger, an
+def warn_of_threads() -> None:
+    """A fork contains only the thread that forked. Locks that other threads held (of a logger, an
     allocator or a connection) stay locked in it forever.
     """
     current = threading.current_thread()
     others = [thread.name for thread in threading.enumerate() if thread is not current]
-    others = [name for name in others if name not in FORK_SAFE_THREADS]
-    if wanted == "fork" and others:
+    if others := [name for name in others if name not in FORK_SAFE_THREADS]:
         logger.warning(
             "start_method='fork' while other threads run (%s): locks that they hold now stay "
             "locked in every child; 'forkserver' has no such risk",
             ", ".join(others),
         )
-    return wanted or ("forkserver" if others else "fork")
 
 
 class ForkServerClient:

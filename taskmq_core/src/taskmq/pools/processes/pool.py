@@ -17,10 +17,12 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
-from contextvars import Context, copy_context
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextvars import copy_context
+from functools import partial
 
 from taskmq.base.anonymous_file import anonymous_file
+from taskmq.base.threads.bounded_waits import capped
 from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.errors import ConfigError
 from taskmq.execution.batches import executor_class
@@ -39,11 +41,12 @@ from .forkserver_client import (
     ForkServerLost,
     Method,
     Signalled,
-    choose_method,
+    describe_exit,
+    warn_of_threads,
 )
 from .hook_thread import HookThread
 from .renewals import write_renewal
-from .replies import ReplyReader
+from .replies import CANNOT_START, ReplyReader
 from .respawn import Respawner
 from .signal_relay import SignalRelay
 from .termination import ABORTED, Terminator
@@ -63,14 +66,25 @@ class ProcessPool:
 
     A job that crashes, hangs or leaks affects only a replaceable process. The children are started
     by a separate small process; see `forkserver`. The worker keeps the store and the leases.
+
+    With ``on_start_failure``, the pool serves the default worker. It starts children only for
+    waiting jobs, and a job that catches its ``timeout`` still fails. A child that cannot start does
+    not stop the worker: the callback gets the error, and takes over the waiting deliveries.
     """
 
     runs_coroutines = False
     inline = False
     has_children = True
 
-    def __init__(self, slots: int, setting: Setting) -> None:
+    def __init__(
+        self,
+        slots: int,
+        setting: Setting,
+        on_start_failure: Callable[[ConfigError, list[Delivery]], None] | None = None,
+    ) -> None:
         self.slots = self._initial_slots = slots
+        self._on_start_failure = on_start_failure
+        self._is_on_demand = on_start_failure is not None
         self.remote: dict[str, RemoteJob] = {}
         """The jobs running in the children, by id."""
         self.is_suspended = False
@@ -87,7 +101,7 @@ class ProcessPool:
         self._renewals = -1
         self._is_prepared = self._stopping = False
         self._syncs: deque[threading.Event] = deque()
-        self._restart_context: Context | None = None  # of a `restart` that needs a new fork server
+        self._new_fork_server: Callable[[], ForkServerClient] | None = None  # if one is needed
         self._hooks: HookThread | None = None
         self._thread = SupervisedThread(self._run, "taskmq-supervisor", can_drain=False)
 
@@ -96,18 +110,21 @@ class ProcessPool:
     def prepare(self) -> None:
         """Start the fork server, before the worker starts its threads. Raises `ConfigError`."""
         setting, runtime, children = self._setting, self._runtime, self._children
+        default = runtime.front_end.default_start_method
+        self._method: Method = setting.config.start_method or (default() if default else "spawn")
+        if self._method == "fork":
+            warn_of_threads()
+        # `before_fork` would close the connections of the jobs that run in the worker itself.
+        is_beside_jobs = self._is_on_demand and self._method == "spawn"
         self._child_settings = ChildSettings(
             runtime=runtime,
             config=setting.config,
             worker=setting.worker,
-            hooks=setting.hooks,
+            hooks=() if is_beside_jobs else setting.hooks,
             events=runtime.emitter.active,
             shared=runtime.transport.capabilities.shared,
-            has_final_timeouts=setting.has_final_timeouts,
+            has_final_timeouts=self._is_on_demand,
         )
-        default = runtime.front_end.default_start_method
-        wanted = setting.config.start_method or (default() if default else None)
-        self._method = choose_method(wanted)
         # First, so that it does not inherit the descriptors below.
         server = ForkServerClient(self._child_settings, self._method)
         self._selector = selectors.DefaultSelector()
@@ -126,7 +143,7 @@ class ProcessPool:
             self._respawner.kill,
             runtime.front_end.hard_limit_grace,
             runtime.front_end.kills_after_sigterm,
-            setting.has_final_timeouts,
+            has_final_timeouts=self._is_on_demand,
         )
         self._replies = ReplyReader(
             self._dispatcher,
@@ -158,6 +175,8 @@ class ProcessPool:
         self._selector.register(server.socket, selectors.EVENT_READ, server)
         self._wake()
         self._thread.start()
+        if self._is_on_demand:
+            return
         with self._changed:
             self._changed.wait_for(self._has_started, START_TIMEOUT)
         self.turn()
@@ -219,7 +238,8 @@ class ProcessPool:
             children = self._dispatcher.dispatch(self.slots)
             # A child that was idle wakes the supervisor when it starts its job.
             must_wake = [not _send(child) or len(child.outstanding) > 1 for child in children]
-        if any(must_wake) or self.is_suspended:
+            needs_child = self._is_on_demand and self._dispatcher.pending
+        if any(must_wake) or needs_child or self.is_suspended:
             self._wake()
 
     def unstarted(self) -> int:
@@ -271,16 +291,22 @@ class ProcessPool:
                 child.retire_reason = "the pool is restarted"
                 self._dispatcher.retire(child)
             if self._runtime.front_end.restarts_fork_server:
-                self._restart_context = copy_context()
+                self._new_fork_server = partial(
+                    copy_context().run, ForkServerClient, self._child_settings, self._method
+                )
 
-    def abort(self) -> list[Delivery]:
-        """End every busy child; return the running deliveries that had no outcome yet."""
-        with self._changed:
+    def interrupt(self) -> None:
+        """The first half of `abort`, which does not wait."""
+        with self._changing():
             self._stopping = True
             for child in self._children.values():
                 if child.outstanding:
                     self._terminator.interrupt(child, ABORTED)
-            self._wake()
+
+    def abort(self) -> list[Delivery]:
+        """End every busy child; return the running deliveries that had no outcome yet."""
+        self.interrupt()
+        with self._changed:
             self._changed.wait_for(
                 lambda: not any(c.outstanding for c in self._children.values()),
                 UNWIND_GRACE + KILL_TIMEOUT,
@@ -340,44 +366,59 @@ class ProcessPool:
                 self._terminator.kill_jobs_without_lease()
             if self._signals.due_at is not None and time.monotonic() >= self._signals.due_at:
                 self._signals.forward()
-            if self._replies.broken is not None and not self._stopping:
-                self._stop_for(self._replies.broken)
+            report_broken = None if self._stopping else self._take_broken()
             if self._stopping:
                 for child in self._children.values():
                     self._dispatcher.retire(child)
+                    if self._is_on_demand and not child.ready and child.killed_for is None:
+                        self._terminator.kill(child, ABORTED, None)
             elif self._signals.due_at is not None:
                 for child in self._children.values():
                     self._dispatcher.recall(child)
             else:
                 self.is_suspended = self.is_suspended and not self._dispatcher.pending
-                self._adjust()
                 self._dispatcher.dispatch(self.slots)
                 self._dispatcher.rebalance(self.slots)
+                self._adjust()
             self._flush()
             pause = self._dispatcher.read_delay()
         for _ in range(syncs):
             self._syncs.popleft().set()
         self._publish()
+        if report_broken is not None:
+            report_broken()
         return pause
 
     def _adjust(self) -> None:
+        wanted = self._wanted_children()
         try:
             # In this thread, because a fork server dies with the thread that has started it.
-            if (context := self._restart_context) is not None:
-                self._restart_context = None
-                self._respawner.use(
-                    context.run(ForkServerClient, self._child_settings, self._method)
-                )
-            self._respawner.adjust(0 if self.is_suspended else self.slots)
+            if wanted and (create := self._new_fork_server) is not None:
+                self._new_fork_server = None
+                self._respawner.use(create())
+            self._respawner.adjust(wanted)
         except ConfigError as error:  # from `before_fork`
             self._replies.broken = error
             self._wake()
 
-    def _stop_for(self, error: ConfigError) -> None:
-        """Stop the worker because a child cannot start. The other children finish their jobs."""
-        self._stopping = True
-        self._setting.fail(error)
-        self._changed.notify_all()
+    def _wanted_children(self) -> int:
+        if not self._is_on_demand:
+            return 0 if self.is_suspended else self.slots
+        # Importing the app takes a CPU, and the first children may be enough for short jobs.
+        ready = sum(child.takes_work for child in self._children.values())
+        starting = min(len(self._dispatcher.pending), os.cpu_count() or 1)
+        return min(self.slots, max(self._respawner.active_count(), ready + starting))
+
+    def _take_broken(self) -> Callable[[], None] | None:
+        """Handle a child that cannot start. Returns a call to make without the lock."""
+        if (error := self._replies.broken) is None:
+            return None
+        if self._on_start_failure is None:  # stop the worker; the other children finish their jobs
+            self._stopping = True
+            self._changed.notify_all()
+            return partial(self._setting.fail, error)
+        self._replies.broken = None
+        return partial(self._on_start_failure, error, self._dispatcher.withdraw())
 
     def _publish(self) -> None:
         """Pass on events and outcomes. The lock is not held, because receivers may call back."""
@@ -406,7 +447,7 @@ class ProcessPool:
                 until.append(self._respawner.next_spawn_at())
             if any(len(child.outstanding) > 1 for child in self._children.values()):
                 until.append(now + LONG_JOB)
-        return max(0.0, min(until) - now) if until else None
+        return capped(min(until) - now) if until else None
 
     # -- reading -----------------------------------------------------------------------------
 
@@ -423,7 +464,9 @@ class ProcessPool:
                 child = self._children[message.number]
                 child.pid = message.pid
                 child.channel.close_child_fds()
-                if child.number > self._initial_slots:
+                if self._is_on_demand:
+                    self._terminator.limit_start(child, START_TIMEOUT)
+                elif child.number > self._initial_slots:
                     self._terminator.limit_start(child, self._runtime.front_end.child_start_timeout)
             elif isinstance(message, Signalled):
                 self._signals.receive(message.signum)
@@ -459,7 +502,10 @@ class ProcessPool:
                 break  # a subprocess of its task still holds the other end
         self._dispatcher.recall(child)
         self._terminator.end_subprocesses(child)
-        if not child.exit_reason and child.killed_for is None:
+        if self._is_on_demand and not child.ready and child.exit_reason != CANNOT_START:
+            ending = f"a child process {describe_exit(exited.status)} while it loaded the app"
+            self._replies.broken = self._replies.broken or ConfigError(ending)
+        elif not child.exit_reason and child.killed_for is None:
             self._respawner.record_crash(child, exited, was_ready=self._replies.was_ready)
         elif not self._stopping and (reason := child.replacement_reason):
             pool_logger = logging.getLogger(self._runtime.front_end.pool_logger)
@@ -485,7 +531,7 @@ class ProcessPool:
         self._reap_lost(server.children)
         if server is self._respawner.fork_server and not self._stopping:
             method: Method = "spawn" if self._method == "spawn" else "forkserver"
-            self._respawner.use(ForkServerClient(self._child_settings, method))
+            self._new_fork_server = partial(ForkServerClient, self._child_settings, method)
 
     def _reap_lost(self, numbers: Iterable[int]) -> None:
         for number in list(numbers):

@@ -42,10 +42,12 @@ from .wire import (
     settlement_of,
 )
 
-__all__ = ["ReplyReader"]
-
+__all__ = ["CANNOT_START", "ReplyReader"]
 
 logger = logging.getLogger("taskmq.pools")
+
+CANNOT_START = "cannot start"
+"""The exit reason of a child that has reported its error."""
 
 
 class ReplyReader:
@@ -167,7 +169,7 @@ class ReplyReader:
 
     def _handle_status(self, child: ChildState, report: Ready | Broken | Exiting) -> None:
         if isinstance(report, Broken):
-            child.exit_reason = "cannot start"
+            child.exit_reason = CANNOT_START
             self.broken = self.broken or ConfigError(f"cannot start child processes: {report.text}")
         elif isinstance(report, Ready):
             child.ready = self.was_ready = True

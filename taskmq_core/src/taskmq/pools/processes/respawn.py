@@ -99,6 +99,7 @@ class Respawner:
             live = [child for child in self._children.values() if not child.retiring]
             for child in sorted(live, key=lambda c: len(c.outstanding))[:-missing]:
                 self._dispatcher.retire(child)
+            self._dispatcher.dispatch(slots)  # the deliveries that they had not started
 
     def use(self, fork_server: ForkServerClient) -> None:
         """Start all further children from this fork server."""

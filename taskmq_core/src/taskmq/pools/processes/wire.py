@@ -98,7 +98,12 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     """If set, ``spec`` names a function that builds the app from this."""
     log_file: str | None = None
     imports: list[str] = []
-    """Further modules that set the app up."""
+    """Modules to import before ``spec``."""
+    argv: list[str] = []
+    tasks: dict[str, str] = {}
+    """The module of each of the worker's tasks, by name."""
+    parts: list[str] = []
+    """What the child's app must have in common with the worker's, in words."""
     environment: dict[bytes, bytes] = {}
     """The worker's environment, which may have changed since the fork server started."""
 

@@ -45,5 +45,5 @@ class OverrunWatch:
                 "timeout",
                 task.name,
                 f"job {context.id} of {task.name} ran past its {name} of {limit:g} s, and the "
-                f"{self._pool} pool cannot stop it: use --pool processes{check}",
+                f"{self._pool} pool cannot stop it: run `taskmq worker` without a pool{check}",
             )

@@ -12,6 +12,7 @@ from django.core.management.base import BaseCommand, CommandError
 from taskmq import ConfigError
 from taskmq.integrations.commands import run_command
 from taskmq.integrations.django.project import app_path
+from taskmq.pools.child_programs import FIRST_IMPORTS
 
 DJANGO_OPTIONS = ("--settings", "--pythonpath")
 
@@ -37,6 +38,7 @@ class Command(BaseCommand):  # type: ignore[misc]  # Django has no type annotati
             path = app_path()
         except ConfigError as error:
             raise CommandError(error) from error
+        FIRST_IMPORTS[:] = ["taskmq.integrations.django.child_setup"]
         with (
             redirect_stdout(options.get("stdout") or sys.stdout),
             redirect_stderr(options.get("stderr") or sys.stderr),
