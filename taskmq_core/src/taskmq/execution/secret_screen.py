@@ -44,8 +44,10 @@ class SecretScreen:
         has_hook = config.redact or variable_value(os.environ, "TASKMQ_REDACT")
         self._passes_all = bool(has_hook) or not all(map(str.isascii, self._names))
         # Reversed, the pattern starts with a name's closing quote, which is fast to search for.
-        endings = (_letters(name.encode()) for name in (*self._names, NESTED_CALL))
-        self._secret_key = re.compile(b'"(?:%b)' % b"|".join(endings))
+        endings = [_letters(name.encode()) for name in (*self._names, NESTED_CALL)]
+        # A look at the first letters saves most strings the comparison with every name.
+        first = b"".join(b"[%b]" % bytes(set(each)) for each in zip(*endings, strict=False))
+        self._secret_key = re.compile(b'"(?=%b)(?:%b)' % (first, b"|".join(endings)))
 
     def passes(self, context: TaskContext, args: Sequence[object], result: Payload | None) -> bool:
         """``args`` are the positional arguments of the run."""
