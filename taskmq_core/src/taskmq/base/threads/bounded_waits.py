@@ -103,12 +103,10 @@ def wait_interruptibly(wait: Callable[[float | None], bool], timeout: float | No
     A long wait is made in slices. On Windows they are short, because a signal does not end a wait
     for a lock or a socket there.
     """
-    if sys.platform != "win32" or threading.current_thread() is not threading.main_thread():
-        if timeout is None or timeout <= MAX_SYSTEM_WAIT:
-            return wait(timeout)
-        longest = MAX_SYSTEM_WAIT
-    else:
-        longest = CTRL_C_INTERVAL
+    hides_ctrl_c = sys.platform == "win32" and threading.current_thread() is threading.main_thread()
+    longest = CTRL_C_INTERVAL if hides_ctrl_c else MAX_SYSTEM_WAIT
+    if not hides_ctrl_c and (timeout is None or timeout <= longest):
+        return wait(timeout)
     until = time.monotonic() + (math.inf if timeout is None else timeout)
     while (left := until - time.monotonic()) > longest:
         if wait(longest):
