@@ -38,7 +38,7 @@ def test_every_setting_is_documented_with_its_default_and_variable() -> None:
     rows = {row[0]: (row[1], row[2]) for row in table("config.md", "field")}
     fields = {field.name: getattr(Config(), field.name) for field in dataclasses.fields(Config)}
     assert list(rows) == list(fields)
-    adaptive = ("async_connections", "prefetch", "start_method")
+    adaptive = ("async_connections", "prefetch")
     words = {"True": "yes", "False": "no", "None": "none"}
     variables = {name: variable for variable, name in Config.environment_variables().items()}
     for name, (default, variable) in rows.items():
@@ -46,6 +46,8 @@ def test_every_setting_is_documented_with_its_default_and_variable() -> None:
         expected = "none" if value in ({}, (), "") else words.get(repr(value), value)
         if name in adaptive:
             expected = "adaptive"
+        elif name == "start_method":
+            expected = "spawn"  # unset, so that a converted app can follow Celery
         shown = f"{expected:g}" if isinstance(expected, float) else str(expected)
         assert (default, variable) == (shown, variables.get(name, ""))
 
