@@ -18,7 +18,7 @@ from taskmq.codec.payload_references import OFFLOADED
 from taskmq.jobs.argument_reprs import REPRS
 from taskmq.jobs.kept_arguments import JSON_CODECS
 from taskmq.transport.documents.progress import MAX_ARGUMENT_BYTES
-from taskmq.transport.documents.repeated_secrets import FLAG
+from taskmq.transport.documents.repeated_secrets import is_flagged
 
 if TYPE_CHECKING:
     from taskmq.client.runtime import Runtime
@@ -108,7 +108,7 @@ def flagged_inputs(context: TaskContext) -> dict[str, Payload]:
     return {
         job_id: result
         for job_id, result in results.items()
-        if result is not None and (result.data.endswith(FLAG) or result.codec == OFFLOADED)
+        if result is not None and (is_flagged(result) or result.codec == OFFLOADED)
     }
 
 

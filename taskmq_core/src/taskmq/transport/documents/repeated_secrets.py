@@ -17,12 +17,12 @@ from taskmq.records import JobRecord
 from taskmq.transport import Transport
 from taskmq.transport.job_states import states_of
 
-__all__ = ["FLAG", "REPEATED", "RepeatedSecrets", "flagged", "repeated_by", "repeated_in"]
+__all__ = ["REPEATED", "RepeatedSecrets", "flagged", "is_flagged", "repeated_by", "repeated_in"]
 
 REPEATED = "taskmq.secrets"
 """The header."""
 FLAG = b"\n"
-"""Ends a JSON result that repeats a secret. Its dependents read the header only then."""
+"""Stands at the end of a JSON result that repeats a secret. Its dependents read the header only then."""
 
 
 class RepeatedSecrets(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -57,5 +57,12 @@ def repeated_by(store: Transport, jobs: Iterable[JobRecord | None]) -> set[str]:
 
 def flagged(result: Payload | None) -> Payload | None:
     """The same value, with `FLAG` if it is JSON."""
-    is_json = result is not None and result.codec in JSON_CODECS
-    return Payload(result.codec, result.data + FLAG) if result and is_json else result
+    if result is None or result.codec not in JSON_CODECS:
+        return result
+    # The reader of a Celery result with children expects its closing brace to be the last byte.
+    end = b"}" if result.data.endswith(b"}") else b""
+    return Payload(result.codec, result.data.removesuffix(end) + FLAG + end)
+
+
+def is_flagged(result: Payload) -> bool:
+    return FLAG in result.data[-2:]
