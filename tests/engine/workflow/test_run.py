@@ -158,6 +158,13 @@ def test_map_runs_over_a_known_list(app: App) -> None:
     assert outcome(app, flow) == 9900
 
 
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_final_map_gives_a_list_of_any_length(app: App, count: int) -> None:
+    flow = Workflow()
+    flow.map(tasks.double, [5] * count)
+    assert outcome(app, flow) == [10] * count
+
+
 @pytest.mark.parametrize("count", [0, 1, 50])
 def test_map_runs_over_the_result_of_a_node(app: App, count: int) -> None:
     flow = Workflow()

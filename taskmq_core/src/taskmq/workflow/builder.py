@@ -44,7 +44,7 @@ class Workflow:
 
     A node passed as an argument becomes a dependency, and its result replaces it. A list of nodes
     becomes the list of their results. ``after=`` adds a dependency without passing a result. The
-    workflow's result is that of its final node, or a list if there are several.
+    workflow's result is that of its final node, or a list if there are several or they are a `map`.
 
     All jobs are stored atomically, and each becomes ready in the step that settles its last
     dependency. Raises `ConfigError` for an invalid graph.
@@ -63,6 +63,7 @@ class Workflow:
         self.on_failure: OnFailure = on_failure
         self.nodes: list[Node] = []
         self._members: set[Node] = set()
+        self._mapped: set[Node] = set()  # each is an item of a list, even if it is the only one
         self._names: set[str] = set()
         self._numbers: dict[str, int] = {}  # the last number given to each name
         self._result: Node | None = None
@@ -120,7 +121,9 @@ class Workflow:
         calls = [task.call(value) for value in over]
         if options:
             calls = [call.options(**options) for call in calls]
-        return [self._add_call(call, (), name, None) for call in calls]
+        nodes = [self._add_call(call, (), name, None) for call in calls]
+        self._mapped.update(nodes)
+        return nodes
 
     def on_error(
         self,
@@ -215,7 +218,7 @@ class Workflow:
         parts = [node for node in self.nodes if not node.sees_to] or self.nodes
         awaited = {slot.source for node in parts for slot in node.slots}
         ends = [node for node in parts if node not in awaited]
-        if len(ends) > 1:
+        if len(ends) > 1 or ends[0] in self._mapped:
             self._result = self.add(collect_call(ends), name="results")
         else:
             self._result = ends[0]
