@@ -242,13 +242,14 @@ print(*(job.state for job in jobs))
 @pytest.mark.parametrize(
     ("store", "apps", "after_crash"),
     [
-        ("own.db", ["taskmq.integrations.django"], "QUEUED"),
+        ("jobs.db", ["taskmq.integrations.django"], "QUEUED"),
+        ("own.db", ["taskmq.integrations.django"], "UNKNOWN"),  # no worker would relay its rows
         ("shop.db", [], "QUEUED"),
         ("own.db", [], "UNKNOWN"),
     ],
 )
 def test_a_plain_app_follows_the_transaction(project, store, apps, after_crash):
-    project.configure(INSTALLED_APPS=[*apps, "shop"])
+    project.configure(INSTALLED_APPS=[*apps, "shop"], TASKMQ={"TRANSPORT": "sqlite:///jobs.db"})
     project.manage("migrate")
     done = project.run("-c", PLAIN.format(store=f"sqlite:///{store}"))
     assert done.stdout.split() == ["UNKNOWN"] * 3 + ["QUEUED"] * 3 + [after_crash], done.stderr

@@ -115,7 +115,7 @@ class DjangoHost(Host):
         transactions = [each for each in transactions if each.vendor in VENDORS]
         if not transactions or not self._has_shared_store():
             return None
-        if self._tables.are_installed:
+        if self._tables.are_relayed:
             return self._tables.submit_in(transactions)
         if self.needs_table:
             raise ConfigError(
@@ -134,7 +134,9 @@ class DjangoHost(Host):
         if self._known_tables is None or self._known_tables.config is not config:
             with self._lock:
                 if self._known_tables is None or self._known_tables.config is not config:
-                    self._known_tables = DjangoOutboxes(config, lambda: runtime.transport)
+                    self._known_tables = DjangoOutboxes(
+                        config, lambda: runtime.transport, is_plain=not self.needs_table
+                    )
         return self._known_tables
 
     def _submit_after_commit(

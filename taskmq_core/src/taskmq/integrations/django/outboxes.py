@@ -22,12 +22,14 @@ INTEGRATION = "taskmq.integrations.django"
 class DjangoOutboxes:
     """The outboxes of one config. They are used only if the integration is an installed app."""
 
-    def __init__(self, config: Config, store: Callable[[], Transport]) -> None:
+    def __init__(self, config: Config, store: Callable[[], Transport], *, is_plain: bool) -> None:
         self.config = config
-        self.are_installed = apps.apps_ready and apps.is_installed(INTEGRATION)
+        is_installed = apps.apps_ready and apps.is_installed(INTEGRATION)
         channel = ""
-        if self.are_installed:
+        if is_installed:
             channel = apps.get_app_config("taskmq").outbox_channel(config.transport)
+        # Only the project's workers are certain to relay: those of a plain app may lack Django.
+        self.are_relayed = is_installed and not (is_plain and channel)
         self._by_alias = {
             alias: DjangoOutbox(alias, channel, config, store)
             for alias, database in connections.settings.items()
@@ -37,7 +39,7 @@ class DjangoOutboxes:
             connects_to(connections[DEFAULT_DB_ALIAS], url)
             for url in (config.transport, config.outbox or "")
         )
-        is_needed = self.are_installed and not store_is_in_database
+        is_needed = self.are_relayed and not store_is_in_database
         self.in_use = list(self._by_alias.values()) if is_needed else []
         """Empty also if the only database holds the store, or the outbox of ``config``."""
 
