@@ -18,6 +18,7 @@ from taskmq import (
     Config,
     ConfigError,
     JobState,
+    Middleware,
     Retry,
     SoftTimeLimit,
     Task,
@@ -242,6 +243,29 @@ def test_a_job_that_goes_on_after_its_timeout_is_killed(make_app, short_grace, b
     assert (job.state, job.record.attempt) == (JobState.FAILED, 2)
     assert job.record.failure.type.endswith("SoftTimeLimit")
     assert later.get(0) == "ran"
+
+
+class Connection(Middleware):
+    def injects(self, task):
+        return {"db"} & set(task.declared_signature.parameters)
+
+    def provide(self, task, stack):
+        stack.callback(self.roll_back)
+        return {"db": "connection"}
+
+    def roll_back(self):
+        raise OSError("another command is already in progress")
+
+
+def test_a_timeout_ends_its_child_and_is_not_hidden_by_a_failed_teardown(make_app):
+    app = make_app()
+    app.add_middleware(Connection())
+    pid = app.task(name="pid", timeout=60)(lambda: os.getpid())
+    query = app.task(name="query", timeout=0.2, hard_timeout=90)(lambda db: hang())
+    before, job, after = pid.delay(), query.delay(), pid.delay()
+    assert drain(app) == 0
+    assert job.record.failure.type.endswith("SoftTimeLimit")
+    assert before.get(0) != after.get(0)
 
 
 def test_a_hard_timeout_replaces_the_grace(make_app, short_grace):

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from taskmq.call import Extension, Replacement
-from taskmq.errors import ControlSignal, RejectJob, RetryJob, TaskmqError
+from taskmq.errors import ControlSignal, RejectJob, RetryJob, SoftTimeLimit, TaskmqError
 
 if TYPE_CHECKING:
     from taskmq.tasks.context import TaskContext
 
-__all__ = ["caught_retry", "raise_pending_signal", "resolve_ending", "signal_in"]
+__all__ = ["caught_retry", "caught_timeout", "raise_pending_signal", "resolve_ending", "signal_in"]
 
 
 def raise_pending_signal(context: TaskContext) -> None:
@@ -26,6 +26,13 @@ def caught_retry(context: TaskContext) -> RetryJob | None:
     so it takes effect even if the handler raises another error."""
     retries = (each for each, _ in reversed(context.endings) if isinstance(each, RetryJob))
     return next((each for each in retries if isinstance(each, Exception)), None)
+
+
+def caught_timeout(context: TaskContext, error: Exception) -> Exception:
+    """The final timeout that has interrupted the run, if ``error`` has replaced it during a
+    teardown. Otherwise ``error``."""
+    timeouts = (each for each, _ in context.endings if isinstance(each, SoftTimeLimit))
+    return error if isinstance(error, SoftTimeLimit) else next(timeouts, error)
 
 
 def resolve_ending(context: TaskContext, result: object) -> object:

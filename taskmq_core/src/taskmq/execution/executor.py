@@ -42,7 +42,7 @@ from .attempts import Attempt, Interrupter, Started, runs_on_loop
 from .callers import Caller, LoopCaller, ThreadCaller, call_within, run_now
 from .cool_downs import CoolDowns
 from .dedup import Dedup
-from .endings import caught_retry, resolve_ending, signal_in
+from .endings import caught_retry, caught_timeout, resolve_ending, signal_in
 from .frameworks import run_to_completion
 from .interruption import interrupted_settlement
 from .job_events import JobEvents
@@ -284,7 +284,7 @@ class Executor:
         elif _is_terminated(error, context) and self._runtime.front_end.hides_termination(task):
             error, context.has_called_after_return = JobCancelled("terminated"), True
         elif isinstance(error, Exception):
-            error = caught_retry(context) or error
+            error = caught_retry(context) or caught_timeout(context, error)
         context.endings.clear()
         if context.journal is not None:
             error = await caller.call_blocking(context.journal.close, error)

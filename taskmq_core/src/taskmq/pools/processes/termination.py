@@ -114,6 +114,9 @@ class Terminator:
                 limit = child.soft_limits.pop(child.current)
                 self.hooks.soft_timeout(child.outstanding[child.current], limit)
                 child.channel.send_command(Command.SOFT_LIMIT, child.current)
+                if self._has_final_timeouts:  # it may leave a connection in mid-query, with locks
+                    child.retire_reason = "its job has timed out"
+                    self._dispatcher.retire(child)
                 if self._has_final_timeouts and child.current not in child.hard_limits:
                     child.hard_limits[child.current] = limit + TIMEOUT_GRACE
                     child.overdue = child.current

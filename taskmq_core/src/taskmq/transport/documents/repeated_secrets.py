@@ -22,7 +22,7 @@ __all__ = ["REPEATED", "RepeatedSecrets", "flagged", "is_flagged", "repeated_by"
 REPEATED = "taskmq.secrets"
 """The header."""
 FLAG = b"\n"
-"""Stands at the end of a JSON result that repeats a secret. Its dependents read the header only then."""
+"""Marks a JSON result that repeats a secret. Its dependents read the header only then."""
 
 
 class RepeatedSecrets(msgspec.Struct, frozen=True, omit_defaults=True):
