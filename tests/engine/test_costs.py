@@ -12,6 +12,7 @@ from __future__ import annotations
 import itertools
 import re
 import sqlite3
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -69,6 +70,12 @@ def _ids_without_a_carry(monkeypatch: pytest.MonkeyPatch) -> None:
 def _no_unanswered_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A write that failed in an earlier test would cost each submit two more calls."""
     monkeypatch.setattr(receipts._state, "unanswered", {})
+
+
+@pytest.fixture(autouse=True)
+def _no_django(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If an earlier test has imported it, each submit asks whether it has been set up."""
+    monkeypatch.delitem(sys.modules, "django.db", raising=False)
 
 
 @pytest.fixture(autouse=True)
