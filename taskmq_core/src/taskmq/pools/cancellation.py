@@ -117,7 +117,8 @@ class CoroutineCanceller:
             task.cancel()
 
     def _cancel_after(self, seconds: float, cause: BaseException) -> None:
-        self._timers += (self._loop.call_at(self._since + seconds, self._cancel, cause),)
+        left = max(0.0, self._since + seconds - self._loop.time())
+        self._timers += (self._loop.call_later(left, self._cancel, cause),)
 
     def _cancel(self, cause: BaseException) -> None:
         if isinstance(self._cause, JobCancelled):
