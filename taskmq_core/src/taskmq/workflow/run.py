@@ -39,7 +39,7 @@ class WorkflowRun(WorkflowHandle):
     def __init__(self, app: App, plan: Plan | str) -> None:
         """``plan`` may be the workflow's id. The plan is then read when it is first needed."""
         self.app = app
-        self.id = plan if isinstance(plan, str) else plan.id
+        self._id = plan if isinstance(plan, str) else plan.id
         if not isinstance(plan, str):
             self.plan = plan
 
@@ -65,6 +65,10 @@ class WorkflowRun(WorkflowHandle):
     async def afind(cls, app: App, workflow_id: str) -> WorkflowRun:
         """`find` for asyncio callers."""
         return await in_thread(cls.find, app, workflow_id)
+
+    @property
+    def id(self) -> str:
+        return self._id
 
     @property
     def result(self) -> Result[Any]:
