@@ -16,6 +16,8 @@ TOP = Path(__file__).parents[2]
 CASES = Path(__file__).parent / "cases"
 EXPECTED = re.compile(r"# E: (?P<mypy>[\w, -]+) \| (?P<pyright>[\w, ]+)$")
 MYPY_LINE = re.compile(r"(?P<path>.*?):(?P<line>\d+): error: (?P<message>.*)\[(?P<code>[\w-]+)\]$")
+UNTYPED_BASE = re.compile('cannot subclass "(TestCase|DeclarativeBase)"')
+"""Django has no type annotations, and the quick run does not read SQLAlchemy's."""
 
 Errors = dict[int, set[str]]
 
@@ -106,8 +108,7 @@ def test_the_examples_of_the_guides_have_no_error(checked, examples) -> None:
     errors = [
         f"{examples[each.path].name}:{each.line}: {each.message}"
         for each in checked[1]
-        # Django has no type annotations.
-        if each.path in examples and 'cannot subclass "TestCase"' not in each.message
+        if each.path in examples and not UNTYPED_BASE.search(each.message)
     ]
     assert not errors, "\n".join(errors)
 
