@@ -38,6 +38,7 @@ from taskmq.execution.executor import (
     runs_on_loop,
 )
 from taskmq.execution.interruption import UNWIND_GRACE
+from taskmq.jobs.envelope import TIME_LIMIT_MARKER
 from taskmq.transport import Delivery
 
 from .base import ChildRunner, Done, Execute, InProcess, was_interrupted
@@ -272,7 +273,9 @@ class AsyncioPool(InProcess):
         """Run a job until it first suspends or finishes. ``None`` if it moved to a thread."""
         if isinstance(job, Attempt):
             attempt = job
-        elif self.child_runner is not None and self.child_runner.takes(job):
+        elif (
+            TIME_LIMIT_MARKER in job.envelope and self.child_runner and self.child_runner.takes(job)
+        ):
             self._threads.run(partial(self._run_in_child, self.child_runner, job))
             return None
         elif OFFLOADED_MARKER in job.envelope:  # fetching its arguments may block

@@ -167,7 +167,7 @@ class ChildRunner(Protocol):
     """Runs some of the jobs of a threads or asyncio pool in child processes."""
 
     def takes(self, delivery: Delivery) -> bool:
-        """Whether the job is for `run`. It does not block."""
+        """Whether the job is for `run`. Ask only if its envelope has `TIME_LIMIT_MARKER`."""
 
     def run(self, delivery: Delivery) -> None:
         """Block until the job needs its slot no longer. The runner reports the outcome itself."""

@@ -21,7 +21,7 @@ from taskmq.errors import ConfigError
 from taskmq.execution.executor import Executor, Outcome, internal_error_outcome
 from taskmq.execution.unsuitable_tasks import NEEDS_PROCESSES
 from taskmq.jobs.deliveries import jobs_of
-from taskmq.jobs.envelope import TIME_LIMIT_MARKER, Envelope, Sealed, try_load
+from taskmq.jobs.envelope import Envelope, Sealed, try_load
 from taskmq.transport import Delivery, Release, known_capabilities
 
 from .base import Done, Execute, RunningJob, Setting
@@ -155,8 +155,6 @@ class MixedPool:
 
     def takes(self, delivery: Delivery) -> bool:
         """See `taskmq.pools.base.ChildRunner`."""
-        if TIME_LIMIT_MARKER not in delivery.envelope:
-            return False
         envelope = try_load(delivery.envelope)
         return envelope is not None and self._needs_child(envelope)
 

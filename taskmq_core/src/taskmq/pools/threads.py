@@ -16,6 +16,7 @@ from collections.abc import Sequence
 
 from taskmq.base.threads.supervision import SupervisedThread
 from taskmq.execution.executor import internal_error_outcome, run_one
+from taskmq.jobs.envelope import TIME_LIMIT_MARKER
 from taskmq.transport import Delivery
 
 from .base import ChildRunner, Done, Execute, InProcess
@@ -90,7 +91,7 @@ class ThreadPool(InProcess):
         wakeup = threading.Lock()
         wakeup.acquire()
         take, execute, done = self._pending.popleft, self._execute, self._done
-        child_runner = self.child_runner
+        runner = self.child_runner
         while True:
             try:
                 delivery = take()
@@ -99,8 +100,8 @@ class ThreadPool(InProcess):
                     return
                 self._sleep(wakeup)
                 continue
-            if child_runner is not None and child_runner.takes(delivery):
-                child_runner.run(delivery)
+            if runner and TIME_LIMIT_MARKER in delivery.envelope and runner.takes(delivery):
+                runner.run(delivery)
                 continue
             try:
                 outcome = run_one(execute, delivery)
