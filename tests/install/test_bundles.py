@@ -89,9 +89,10 @@ def test_the_runtime_hook_runs_only_our_child_programs(monkeypatch, module):
     folder = Path(*pyinstaller.hook_dirs())
     (name,) = ast.literal_eval((folder / "rthooks.dat").read_text())["taskmq"]
     hook, started = compile((folder / "rthooks" / name).read_text(), name, "exec"), []
+    monkeypatch.setattr(sys, "frozen", True, raising=False)
+    monkeypatch.setattr(sys, "taskmq_runs_modules", False, raising=False)
     monkeypatch.setattr(sys, "argv", [*module_command(module), "argument"])
     monkeypatch.setattr(runpy, "run_module", lambda *_, **__: started.append(sys.argv[:]))
-    monkeypatch.setattr(sys, "taskmq_runs_modules", False, raising=False)
     monkeypatch.setattr(sys, "exit", lambda: started.append("exit"))
     exec(hook, {})  # noqa: S102  # as PyInstaller does
     assert sys.taskmq_runs_modules
