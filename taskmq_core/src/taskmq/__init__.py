@@ -126,7 +126,7 @@ __all__ = [
     "task",
 ]
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 
 def _start_eager_mode(runtime: "_Runtime") -> "_EagerMode":
