@@ -9,8 +9,11 @@ from tests.waiting import PATIENCE
 
 from taskmq import App, Config, Retry, batch, current_task
 from taskmq.cli.main import main
+from taskmq.cli.values import payload_text
+from taskmq.codec import Payload
 from taskmq.errors import TransportUnavailable
 from taskmq.execution import run_secrets
+from taskmq.transport.documents.repeated_secrets import flagged
 from taskmq.worker import Worker
 from taskmq.workflow import chain, group
 
@@ -236,3 +239,8 @@ def test_the_result_of_a_celery_task_is_masked(broker, backend, launcher, reques
     else:
         assert "/reset/*** for ann" in texts[0]
         assert "/reset/ for bob" in texts[1] or "17 bytes of kombu-json" in texts[1]
+
+
+@pytest.mark.parametrize("text", ['{"ok":1}', "[1]", '"done"', "1"])
+def test_the_flag_of_a_result_is_not_printed(text):
+    assert payload_text(flagged(Payload("json", text.encode()))) == text

@@ -11,6 +11,7 @@ from taskmq.base.units import parse_seconds_or_time, refuse_unix_time, with_offs
 from taskmq.codec import BUILT_IN, ENCRYPTED, SKIPPED, Payload
 from taskmq.codec.exact_numbers import load_input
 from taskmq.codec.payload_references import OFFLOADED
+from taskmq.transport.documents.repeated_secrets import unflagged
 
 __all__ = ["counted", "parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
 
@@ -56,7 +57,7 @@ def parse_instant(
 def payload_text(payload: Payload) -> str:
     """JSON text unchanged; for other codecs, only the size."""
     if payload.codec in BUILT_IN:
-        return payload.data.decode(errors="backslashreplace").rstrip()
+        return unflagged(payload).decode(errors="backslashreplace")
     if payload.codec == ENCRYPTED:
         return "(encrypted)"
     if payload.codec == SKIPPED:

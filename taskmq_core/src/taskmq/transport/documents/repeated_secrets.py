@@ -17,7 +17,15 @@ from taskmq.records import JobRecord
 from taskmq.transport import Transport
 from taskmq.transport.job_states import states_of
 
-__all__ = ["REPEATED", "RepeatedSecrets", "flagged", "is_flagged", "repeated_by", "repeated_in"]
+__all__ = [
+    "REPEATED",
+    "RepeatedSecrets",
+    "flagged",
+    "is_flagged",
+    "repeated_by",
+    "repeated_in",
+    "unflagged",
+]
 
 REPEATED = "taskmq.secrets"
 """The header."""
@@ -66,3 +74,8 @@ def flagged(result: Payload | None) -> Payload | None:
 
 def is_flagged(result: Payload) -> bool:
     return FLAG in result.data[-2:]
+
+
+def unflagged(result: Payload) -> bytes:
+    """The JSON of a result, without `FLAG`."""
+    return result.data[:-2] + result.data[-2:].replace(FLAG, b"")
